@@ -1,7 +1,7 @@
 """Quorate: a fault-tolerant key/value store on Raft.
 
-`Clerk` and `AsyncClerk` are its clients. Unlike a plain Redis client, they can repeat a write until
-its outcome is known, and the write is still executed only once:
+`Clerk` and `AsyncClerk` are its Python clients. Unlike a plain Redis client, they can repeat a
+write until its outcome is known, and the write is still executed only once:
 
     from quorate import Clerk
 
@@ -10,14 +10,14 @@ its outcome is known, and the write is still executed only once:
         clerk.get("greeting")  # b"hello"
         clerk.list("jobs").push_back("paint")  # a `ListHandle`; each collection has its handle
 
-`Transaction` and `AsyncTransaction` are what their transactions read and write with.
-`ClerkSettings` holds their limits and timeouts. The exceptions are what their calls can raise.
+A transaction reads and writes through a `Transaction` or an `AsyncTransaction`.
+`ClerkSettings` holds limits and timeouts. A call that fails raises a `ClerkError`.
 
-`Redis` and `quorate.asyncio.Redis` give the same promise with the methods of redis-py. They need
+`Redis` and `quorate.asyncio.Redis` give the same guarantee with the methods of redis-py. They need
 that package, so `import *` leaves them out. `from quorate import redis` replaces `import redis`.
 
-`ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has what
-such a machine is made of, and `quorate.raft` the algorithm alone.
+`ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has the
+parts of such a machine, and `quorate.raft` the algorithm alone.
 """
 
 from importlib import import_module
@@ -122,7 +122,7 @@ _HOMES = (
     "client.clerk.asynchronous",
     "server.replicated_machine",
 )
-"""The modules with the names of `__all__`, light ones first.
+"""The modules that are searched for a name of `__all__`, the quickest to import first.
 
 A name is imported at its first use, because each import of a part of Quorate runs this module.
 """

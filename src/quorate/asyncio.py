@@ -1,4 +1,4 @@
-"""Takes the place of `redis.asyncio`: each call of a `Redis` takes effect once."""
+"""Replaces `redis.asyncio`: each call of a `Redis` takes effect once."""
 
 from importlib import import_module
 from typing import Any

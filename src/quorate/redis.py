@@ -1,4 +1,4 @@
-"""Takes the place of the module `redis`: each call of a `Redis` takes effect once."""
+"""Replaces the module `redis`: each call of a `Redis` takes effect once."""
 
 from importlib import import_module
 from typing import Any

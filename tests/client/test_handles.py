@@ -1,4 +1,4 @@
-"""The methods of the Clerks and their handles, as far as they need no server."""
+"""The methods of the Clerks and their handles, as far as they need no node."""
 
 import inspect
 import math

@@ -1,4 +1,4 @@
-"""Parses the addresses of servers as people write them. Names are not resolved here."""
+"""Parses the addresses of nodes as people write them. Names are not resolved here."""
 
 import ipaddress
 import re
@@ -16,7 +16,7 @@ TLS_SCHEMES = {"https", "rediss"}
 
 
 class Address(NamedTuple):
-    """Where a server listens. An IPv6 `host` has no brackets."""
+    """Where a node listens. An IPv6 `host` has no brackets."""
 
     host: str
     port: int
@@ -105,8 +105,8 @@ def clean_address(text: str) -> str:
     slash or database number 0.
 
     Raises:
-        ValueError: the text is not an address, or holds more, such as a password; `urls` parses
-            those of clients. The error says what is wrong.
+        ValueError: the text is not an address, or holds more, such as a password; `parse_urls`
+            parses a client's URLs. The error says what is wrong.
     """
     bare = text.strip(_BLANKS_AND_QUOTES)
     scheme, separator, rest = bare.rpartition("://")
@@ -142,7 +142,7 @@ def clean_address(text: str) -> str:
 
 
 def parse_resolvable_address(text: str) -> Address:
-    """As `parse_address`, but also refuses names that cannot be resolved for their form.
+    """Like `parse_address`, but also refuses host names that are malformed.
 
     Raises:
         ValueError: the error says what is wrong and how to write it.
@@ -158,7 +158,7 @@ def parse_resolvable_address(text: str) -> Address:
 
 
 def check_advertised_address(text: str) -> None:
-    """Checks an address that is given to other servers and to clients.
+    """Checks an address that is given to other nodes and to clients.
 
     Raises:
         ValueError: the text is not an address, or means all addresses of a machine.
@@ -181,7 +181,7 @@ def split_addresses(text: str) -> list[str]:
 
 
 def address_texts(servers: str | Iterable[str]) -> list[str]:
-    """Splits one list of addresses or several; raises `TypeError` for what is no string."""
+    """Splits one list of addresses or several; raises `TypeError` for anything but strings."""
     parts: list[str] = []
     for text in [servers] if isinstance(servers, str) else servers:
         if not isinstance(text, str):
@@ -191,7 +191,7 @@ def address_texts(servers: str | Iterable[str]) -> list[str]:
 
 
 def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
-    """Parses the addresses of a cluster's servers: one string with a list, or several strings.
+    """Parses the addresses of a cluster's nodes: one string with a list, or several strings.
 
     Returns:
         The addresses as `HOST:PORT`, in the order given and without repetitions.

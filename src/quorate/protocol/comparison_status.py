@@ -1,4 +1,4 @@
-"""What a node says about the comparison of its replica."""
+"""The status of the comparison of a node's replica with the others."""
 
 import msgspec
 

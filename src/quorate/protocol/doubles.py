@@ -18,7 +18,7 @@ def parse_double(text: bytes, *, may_saturate: bool = False) -> float | None:
     """Returns a decimal or hexadecimal number, or an infinity; None if the text is none of them.
 
     Args:
-        text: without blanks.
+        text: the number, without blanks.
         may_saturate: whether a number out of range gives zero or an infinity, instead of None.
     """
     if len(text) <= _PLAIN_DIGITS and text.isdigit():  # by far the most frequent

@@ -1,4 +1,4 @@
-"""Integers of 64 bits as text, as Redis accepts them."""
+"""64-bit integers as text, as Redis accepts them."""
 
 import re
 

@@ -15,11 +15,11 @@ class Since:
     """The feature level from which each rule holds."""
 
     LOGGED_COMMANDS: Final = 2
-    """An entry may hold any command with its arguments. Level 1 has four writes and own formats."""
+    """An entry may hold any command with its arguments. Level 1 has only four kinds of write."""
     DATES: Final = 2
     """Entries have a Unix time, and keys can expire."""
     DATABASES: Final = 2
-    """There are 16 databases in place of one."""
+    """There are 16 databases instead of one."""
     TRANSACTIONS: Final = 2
     """`MULTI`, `EXEC` and `WATCH`."""
     LARGE_VALUES: Final = 2

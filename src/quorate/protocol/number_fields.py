@@ -1,4 +1,4 @@
-"""Lets the settings of Raft, nodes and connections take any kind of number."""
+"""Lets the settings of Raft, nodes and connections accept any kind of number."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""The cluster that another was made from, as its origin and the status of its nodes name it."""
+"""A cluster's predecessor, as recorded in the cluster's origin and in the status of its nodes."""
 
 from typing import Annotated
 

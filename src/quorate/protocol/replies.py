@@ -11,8 +11,8 @@ class ErrorReply(msgspec.Struct, frozen=True, gc=False):
     """An error as a client sees it: `-CODE text`.
 
     Attributes:
-        code: for programs, one word in capitals: `ERR`, `UNKNOWN`.
-        text: for people; may be empty.
+        code: one word in capitals, for programs: `ERR`, `UNKNOWN`.
+        text: the explanation for people; may be empty.
     """
 
     code: str
@@ -29,7 +29,7 @@ class SimpleString(msgspec.Struct, frozen=True, gc=False):
 
 
 class NullArray(msgspec.Struct, frozen=True, gc=False):
-    """Null where an array was expected, which RESP2 tells from other nulls."""
+    """Null where an array was expected, which RESP2 distinguishes from other nulls."""
 
 
 class DoubleText(msgspec.Struct, frozen=True, gc=False):
@@ -39,11 +39,11 @@ class DoubleText(msgspec.Struct, frozen=True, gc=False):
 
 
 class Shape(enum.IntEnum):
-    """What RESP3 makes of a flat array. The numbers are those of the stored replies."""
+    """How RESP3 sends a flat array. The numbers are part of the format of stored replies."""
 
     SET = 5
     MAP = 6
-    """Each key stands before its value."""
+    """Keys and values alternate."""
     PAIRS = 7
     """An array of arrays of two."""
 
@@ -65,4 +65,4 @@ OK = SimpleString("OK")
 NULL_ARRAY = NullArray()
 
 UNDONE = "Transaction discarded because of: "
-"""Stands before the reason in the error of a transaction that was undone."""
+"""The prefix of the error text of a transaction that was undone."""

@@ -1,4 +1,4 @@
-"""What a node says of itself."""
+"""The status that a node reports about itself."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -9,9 +9,9 @@ from quorate.protocol.comparison_status import ComparisonStatus, Quarantine
 from quorate.protocol.predecessor import Predecessor
 
 EXPIRY_WARNING_MS = 30 * 86_400_000
-"""How long before the end of a certificate the warnings begin, at most."""
+"""How long before the expiry of a certificate the warnings begin, at most."""
 LINK_NOT_MADE = "it was not made yet"
-"""The trouble of a link before the first attempt has ended."""
+"""The `trouble` of a link before the first attempt has ended."""
 
 
 class SnapshotProgress(msgspec.Struct, frozen=True):
@@ -101,7 +101,7 @@ class CertificateStatus(msgspec.Struct, frozen=True):
     is_needed: bool = False
 
     def is_due(self, date_ms: int) -> bool:
-        """Whether an operator has to renew it at this date."""
+        """Whether an operator has to renew it at this Unix time."""
         left_ms = self.expires_ms - date_ms
         return left_ms < self.warning_ms and (self.is_needed or left_ms > 0)
 
@@ -121,7 +121,7 @@ class FileProblem(msgspec.Struct, frozen=True):
 
 
 class ArchiveStatus(msgspec.Struct, frozen=True):
-    """The archive, as this node saw it last.
+    """The archive, as this node last saw it.
 
     Attributes:
         location: this cluster's part of the archive.
@@ -368,15 +368,15 @@ class NodeStatus(msgspec.Struct, frozen=True):
 
 
 class Statistics(msgspec.Struct):
-    """What a node has counted since its start, or since `CONFIG RESETSTAT`.
+    """The counters of a node since its start, or since `CONFIG RESETSTAT`.
 
     Attributes:
-        connections: of clients.
-        commands: that they have sent.
+        connections: the connections that clients have made.
+        commands: the commands that clients have sent.
         denials: refused logins and commands, by reason.
         disconnects_during_write: connections that ended before the reply to a plain write.
-        refused_connections: at the limit on connections.
-        evicted_clients: see `node.connections.memory`.
+        refused_connections: connections refused at `--max-connections`.
+        evicted_clients: clients disconnected by `node.connections.memory`.
     """
 
     connections: int = 0
@@ -387,7 +387,7 @@ class Statistics(msgspec.Struct):
     evicted_clients: int = 0
 
     def reset(self) -> None:
-        """Begins again with 0."""
+        """Sets all counters to 0."""
         self.denials.clear()
         self.connections = self.commands = self.disconnects_during_write = 0
         self.refused_connections = self.evicted_clients = 0
@@ -402,16 +402,18 @@ def _unknown() -> None:
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """What stays the same while a node runs; fields as in `NodeStatus`.
+    """The facts about a node that never change while it runs, and functions that measure it.
+
+    Fields that are not described here have the meaning that they have in `NodeStatus`.
 
     Attributes:
         read_monotonic_us: returns the present `now`, for the age of findings.
         read_wall_clock_ms: returns what the machine's clock shows.
         measure_memory: returns how much memory the process has, in bytes.
-        measure_free_space: the same for the file system of the data; None if that is not known.
+        measure_free_space: returns the free bytes of the data's file system; None if unknown.
         measure_processor_s: returns the processor time of the process, if that is known.
-        list_certificates: returns those in use.
-        started_ms: when the node was made, by the machine's clock, in milliseconds since 1970.
+        list_certificates: returns the certificates in use.
+        started_ms: when the node started, in Unix milliseconds by the machine's clock.
     """
 
     client_address: str = ""

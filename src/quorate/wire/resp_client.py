@@ -25,7 +25,7 @@ _MAX_LINE_BYTES = 64 * 1024  # of a simple string or an error
 _VERBATIM_PREFIX_BYTES = len(b"txt:")
 
 _ok_or_bulk_header = re.compile(rb"\+OK\r\n|\$([1-9][0-9]{0,8})\r\n").match
-"""A shorter way for the most frequent replies."""
+"""A fast path for the most frequent replies."""
 _rest_of_line = re.compile(rb"[^\r\n]*").match
 
 
@@ -41,8 +41,8 @@ class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a server may answer. Exceeding a limit is a protocol error.
 
     Attributes:
-        max_reply_bytes: of one reply with its framing. Servers limit only the values in it, to at
-            most 512 MiB.
+        max_reply_bytes: the size of one reply with its framing. Nodes limit only the values in it,
+            to at most 512 MiB.
     """
 
     max_reply_bytes: int = 1024 * 1024 * 1024
@@ -99,7 +99,7 @@ class ReplyParser:
     After a `ProtocolError` the connection has to be closed; later bytes are ignored.
 
     Args:
-        limits: on one reply.
+        limits: the limits on one reply.
         status: makes the value of a simple string, such as `OK`.
         error: makes the value of an error from its line, which begins with the code.
     """
@@ -114,10 +114,10 @@ class ReplyParser:
         self._max_bytes = (limits or ReplyLimits()).max_reply_bytes
         self._lines = {"+": status, "-": error, **_RESP3_LINES}
         self._ok = status(b"OK")
-        self._takes_runs = status is bytes  # hiredis cannot tell a status from a bulk string
+        self._uses_hiredis = status is bytes  # hiredis cannot tell a status from a bulk string
         self._unparsed = bytearray()  # the beginning of an incomplete line or bulk string
-        self._needed_bytes = 0  # before that is parsed again
-        self._room_bytes = self._max_bytes  # for the rest of the incomplete reply
+        self._needed_bytes = 0  # the size at which `_unparsed` is parsed again
+        self._room_bytes = self._max_bytes  # how many more bytes the incomplete reply may have
         self._open: list[_Aggregate] = []  # outermost first
         self._failed = False
 
@@ -147,7 +147,7 @@ class ReplyParser:
         replies: list[ReceivedReply] = []
         position, limit = 0, self._room_bytes
         while position < len(data):
-            if self._open and self._takes_runs and self._open[-1].missing % SMALL_REPLIES == 1:
+            if self._open and self._uses_hiredis and self._open[-1].missing % SMALL_REPLIES == 1:
                 position = self._take_runs(data, position, limit)
                 if position == len(data):
                     break
@@ -163,7 +163,7 @@ class ReplyParser:
                 self._open.append(item)
                 if len(self._open) > _MAX_DEPTH:
                     raise ProtocolError("Protocol error: too many nested arrays")
-            elif self._completes_reply(item, replies):
+            elif self._add_item(item, replies):
                 limit = position + self._max_bytes
         self._room_bytes = limit - position
         return replies
@@ -171,7 +171,7 @@ class ReplyParser:
     def _take_runs(self, data: bytes, position: int, limit: int) -> int:
         """Has hiredis parse runs of small elements of a long array, but never its last element.
 
-        Returns the position behind them.
+        Returns the position after them.
         """
         array, end, count = self._open[-1], position, 0
         while array.missing - count > SMALL_REPLIES:
@@ -187,8 +187,8 @@ class ReplyParser:
             array.missing -= count
         return end
 
-    def _completes_reply(self, item: ReceivedReply, replies: list[ReceivedReply]) -> bool:
-        """Adds an item to its aggregate, and so on outwards; a whole reply goes to `replies`."""
+    def _add_item(self, item: ReceivedReply, replies: list[ReceivedReply]) -> bool:
+        """Adds an item to its aggregate; returns whether that added a whole reply to `replies`."""
         while self._open:
             aggregate = self._open[-1]
             aggregate.items.append(item)
@@ -201,7 +201,7 @@ class ReplyParser:
         return True
 
     def _next_item(self, data: bytes, position: int) -> "tuple[ReceivedReply | _Aggregate, int]":
-        """Returns the item at `position` and its end; of an aggregate, the end of its header.
+        """Returns the item at `position` and its end; for an aggregate, the end of its header.
 
         If the item is incomplete, the end is beyond `data`, or `position` if it is not known yet.
         """
@@ -213,9 +213,8 @@ class ReplyParser:
         if kind in self._lines:
             return self._line(kind, data, position)
         if kind not in ":$=" and kind not in _AGGREGATES:
-            raise ProtocolError(
-                f"Protocol error: {bytes([data[position]])!r} does not begin a reply"
-            )
+            first_byte = data[position : position + 1]
+            raise ProtocolError(f"Protocol error: {first_byte!r} does not begin a reply")
         header = read_number(data, position + 1, "Protocol error: invalid integer")
         if header is None:
             return None, position
@@ -246,9 +245,8 @@ class ReplyParser:
         try:
             return self._lines[kind](line[0]), end + 2
         except (KeyError, ValueError):
-            raise ProtocolError(
-                f"Protocol error: invalid {_LINE_NAMES.get(kind, 'line')}"
-            ) from None
+            name = _LINE_NAMES.get(kind, "line")
+            raise ProtocolError(f"Protocol error: invalid {name}") from None
 
 
 def _bulk(data: bytes, start: int, length: int, prefix_bytes: int) -> tuple[bytes | None, int]:

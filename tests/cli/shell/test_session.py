@@ -1,4 +1,4 @@
-"""What becomes of commands, the database and transactions when a server is lost."""
+"""What becomes of commands, the database and transactions when a node is lost."""
 
 import contextlib
 import socketserver

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.cli.shell.connection import reply_parser
-from quorate.cli.shell.text import format_reply, format_text, split_words
+from quorate.cli.shell.text import format_reply, format_text, split_line
 from quorate.protocol.replies import ErrorReply, SimpleString
 
 
@@ -27,7 +27,7 @@ from quorate.protocol.replies import ErrorReply, SimpleString
     ],
 )
 def test_words(line, words):
-    assert split_words(line) == words
+    assert split_line(line) == words
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_words(line, words):
 )
 def test_wrong_quotes(line, error):
     with pytest.raises(ValueError, match=error):
-        split_words(line)
+        split_line(line)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ strings = st.binary() | st.text().map(lambda text: text.encode(errors="surrogate
 def test_shown_strings_can_be_typed(value):
     (shown,) = format_reply(value)
     assert shown.isprintable()
-    assert split_words(shown.encode()) == [value]
+    assert split_line(shown.encode()) == [value]
 
 
 @given(strings)

@@ -1,9 +1,9 @@
-"""Drives the core of a Clerk by hand: the test plays its driver and its servers.
+"""Drives the core of a Clerk by hand: the test plays its driver and its nodes.
 
 Each method reports one event and returns the core's output as lines: `connect` and `disconnect` are
 orders to the driver, `> ...` is a request, and `1 = ...` is the outcome of call 1. Unless a test
 names a connection, the event concerns the one that the core made or sent a request on last. Each
-server tells its cluster by itself, and that query is not shown.
+node tells its cluster by itself, and that query is not shown.
 """
 
 import random

@@ -4,7 +4,7 @@ import pytest
 from tests.client.core.scripted_clerk import OK, ScriptedClerk, clerk_with_session, connected_clerk
 
 from quorate import NotExecutedError, WrongClusterError
-from quorate.client.core.clerk.operations import Basis, Operation, append, get
+from quorate.client.core.clerk.operations import Operation, TransactionBasis, append, get
 from quorate.protocol.predecessor import Predecessor
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import ClusterIdentity
@@ -71,7 +71,7 @@ def test_successor_gets_neither_the_session_nor_a_write_in_doubt():
 
 
 def test_transaction_does_not_span_two_clusters():
-    clerk, basis = connected_clerk(), Basis()
+    clerk, basis = connected_clerk(), TransactionBasis()
     clerk.clusters["b:1"] = SUCCESSOR
     clerk.call(Operation((b"QUORATE.READ", b"k"), False, repr, basis=basis))
     clerk.reply(OK)

@@ -1,4 +1,4 @@
-"""How a Clerk chooses its server, and when it leaves one."""
+"""How a Clerk chooses its node, and when it leaves one."""
 
 import pytest
 from tests.client.core.scripted_clerk import OK, ScriptedClerk, clerk_with_session, connected_clerk

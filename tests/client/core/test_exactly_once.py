@@ -1,9 +1,9 @@
-"""A Clerk against servers that cause every fault that the protocol allows.
+"""A Clerk against nodes that cause every fault that the protocol allows.
 
 The model holds one copy of the replicated state and follows the rules of sessions. Everything
 between the model and the Clerk is random: replies are lost; connections break, and each request on
-them is executed later, twice or never; servers refuse a request before or after executing it, name
-wrong leaders, give wrong lists of servers, and drop sessions. At the end the faults stop, and
+them is executed later, twice or never; nodes refuse a request before or after executing it, name
+wrong leaders, give wrong lists of nodes, and drop sessions. At the end the faults stop, and
 requests that are still delayed are executed last.
 """
 

@@ -1,4 +1,4 @@
-"""Calls that are too large for a cluster, and calls that keep a server busy for long."""
+"""Calls that are too large for a cluster, and calls that keep a node busy for long."""
 
 import pytest
 from tests.client.core.scripted_clerk import (

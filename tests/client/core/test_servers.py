@@ -1,4 +1,4 @@
-"""How a Clerk learns which servers there are, and in which order it tries them."""
+"""How a Clerk learns which nodes there are, and in which order it tries them."""
 
 import random
 
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import ScriptedClerk
 
 from quorate.client.core.clerk.operations import get
-from quorate.client.core.clerk.server_choice import Aim, ServerChoice
+from quorate.client.core.clerk.server_choice import Purpose, ServerChoice
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 
@@ -224,7 +224,7 @@ def test_every_server_has_a_turn(data):
     choice = ServerChoice(seeds, random.Random(0), LEARNING)
     learned, as_of = seeds, 0
     for _ in range(data.draw(st.integers(0, 15))):
-        server, _ = choice.take_next() or ("", Aim.TURN)
+        server, _ = choice.take_next() or ("", Purpose.TURN)
         what = data.draw(st.sampled_from(["down", "up", "served", "told"]))
         if what == "down":
             choice.mark_unreachable(server)
@@ -238,8 +238,8 @@ def test_every_server_has_a_turn(data):
     reachable = data.draw(st.sets(st.sampled_from(addresses)))
     taken = []
     for _ in range(40):
-        server, aim = choice.take_next() or ("", Aim.TURN)
-        assert aim is Aim.TURN
+        server, purpose = choice.take_next() or ("", Purpose.TURN)
+        assert purpose is Purpose.TURN
         taken.append(server)
         if server in reachable:
             choice.mark_reachable(server)  # and yet it never serves

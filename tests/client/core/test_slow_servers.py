@@ -1,6 +1,6 @@
-"""The Clerk finds the only server that serves, however slowly each one answers.
+"""The Clerk finds the only node that serves, however slowly each one answers.
 
-It prefers the server that answers first. That may be a server that is cut off from the others: it
+It prefers the node that answers first. That may be a node that is cut off from the others: it
 answers each greeting at once, and no call.
 """
 

@@ -21,19 +21,19 @@ from quorate.cli.shell.editing import line_editor
 from quorate.cli.shell.help import Help
 from quorate.cli.shell.session import NoServerError, ShellSession, UnansweredError
 from quorate.cli.shell.shapes import Shapes
-from quorate.cli.shell.text import escape, format_reply, format_text, split_words
+from quorate.cli.shell.text import escape, format_reply, format_text, split_line
 from quorate.client.connection.access import Access
 from quorate.client.core.errors import access_error_of
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 
-_answers_text = re.compile(
+_returns_text = re.compile(
     rb"INFO\b|CLIENT (INFO|LIST)\b|LATENCY (DOCTOR|GRAPH)\b|QUORATE\.(METRICS|STATUS)\b",
     re.IGNORECASE,
 ).match
-"""Finds commands that answer a text, which is shown without quotes."""
+"""Matches the commands that return a text, which is shown without quotes."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
-"""Commands after which a server sends messages until the connection ends."""
+"""Commands after which a node sends messages until the connection ends."""
 
 
 @click.command()
@@ -60,14 +60,14 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
 
 
 class _Shell:
-    """Executes lines, and prints the replies and what has gone wrong."""
+    """Executes lines, and prints the replies and errors."""
 
     def __init__(self, session: ShellSession) -> None:
         self._session = session
         self._help: Help | None = None
         self._shapes = Shapes()
         self._status = 0
-        self._command = b""  # that waits for its reply
+        self._command = b""  # the command that waits for its reply
 
     def run_lines(self) -> int:
         """Executes the lines of standard input, and returns the exit status."""
@@ -112,10 +112,10 @@ class _Shell:
 
         Raises:
             EOFError: the line ends the shell.
-            NoServerError: no server can execute it.
+            NoServerError: no node can execute it.
         """
         try:
-            words = split_words(line)
+            words = split_line(line)
         except ValueError as error:
             self._session.note_unsent()
             self._fail(error)
@@ -138,7 +138,7 @@ class _Shell:
         try:
             reply = self._shapes.arrange(words, self._session.execute(words))
             self._command = b""
-            self._show(reply, is_text=_answers_text(b" ".join(words)) is not None)
+            self._show(reply, is_text=_returns_text(b" ".join(words)) is not None)
             if name in _SUBSCRIPTIONS and not isinstance(reply, ErrorReply):
                 self._show_messages()
         except UnansweredError as error:
@@ -155,10 +155,10 @@ class _Shell:
         for part in parts:
             if isinstance(part, ErrorReply):
                 is_unknown = part.code == "UNKNOWN"
-                self._note(ExitStatus.OUTCOME_UNKNOWN if is_unknown else ExitStatus.FAILED)
+                self._raise_status(ExitStatus.OUTCOME_UNKNOWN if is_unknown else ExitStatus.FAILED)
 
     def _show_messages(self) -> None:
-        """Shows what the server sends, until Ctrl-C."""
+        """Shows what the node sends, until Ctrl-C."""
         while True:
             try:
                 message = self._session.receive()
@@ -189,7 +189,7 @@ class _Shell:
             return []
 
     def _load_help(self) -> Help:
-        """Asks on a connection of its own, because this one may be in a transaction."""
+        """Loads the help on a new connection, because the session's may be in a transaction."""
         if self._help is None:
             self._session.connect()
             with ShellConnection(self._session.server, self._session.access) as connection:
@@ -201,8 +201,8 @@ class _Shell:
 
     def _fail(self, problem: object, status: ExitStatus = ExitStatus.FAILED) -> None:
         print(f"quorate: error: {problem}", file=sys.stderr)
-        self._note(status)
+        self._raise_status(status)
 
-    def _note(self, status: ExitStatus) -> None:
-        """An unknown outcome weighs more than a failure."""
+    def _raise_status(self, status: ExitStatus) -> None:
+        """Keeps the worst exit status: an unknown outcome is worse than a failure."""
         self._status = max(self._status, status)

@@ -1,4 +1,4 @@
-"""The connection of `quorate shell` to one server."""
+"""The connection of `quorate shell` to one node."""
 
 import contextlib
 import select
@@ -43,10 +43,10 @@ class ShellConnection:
         access: TLS and the login.
 
     Attributes:
-        needs_login: the server has refused the greeting, and waits for `AUTH`.
+        needs_login: the node has refused the greeting, and waits for `AUTH`.
 
     Raises:
-        OSError: the server cannot be reached, or refuses this client.
+        OSError: the node cannot be reached, or refuses this client.
         ProtocolError: another program answers there.
     """
 
@@ -70,7 +70,7 @@ class ShellConnection:
             self.close()
             raise PermissionError(str(greeting))
         self.needs_login = access_error_of(greeting) is AuthenticationError
-        self._connection.timeout_s = None  # a command may wait as long as it wants
+        self._connection.timeout_s = None  # a command has no timeout
 
     def call(self, *words: bytes) -> ShellReply:
         """Sends a command and returns its reply.
@@ -84,7 +84,7 @@ class ShellConnection:
         return self.receive()
 
     def require(self, *words: bytes) -> None:
-        """Does as `call`, but an error reply closes the connection and raises `PermissionError`."""
+        """Like `call`, but an error reply closes the connection and raises `PermissionError`."""
         if isinstance(reply := self.call(*words), ErrorReply):
             self.close()
             raise PermissionError(str(reply))
@@ -101,7 +101,7 @@ class ShellConnection:
 
     @property
     def is_open(self) -> bool:
-        """Whether an idle connection can still be used: the server has not ended it."""
+        """Whether an idle connection can still be used: the node has not ended it."""
         return (
             self._connection.fileno() >= 0 and not select.select([self._connection], [], [], 0)[0]
         )

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 
 Complete = Callable[[Sequence[str], str], list[str]]
-"""Takes the words before the last one, and its first characters; returns what it may become."""
+"""Returns the completions of a word, given the preceding words and its first characters."""
 
 _may_hold_password = re.compile(
     r"\W*(AUTH|HELLO\b.*\bAUTH|ACL\W+SETUSER|CONFIG\b.*\bREQUIREPASS)\b", re.IGNORECASE

@@ -29,13 +29,13 @@ class _Command(msgspec.Struct):
 
 
 class Help:
-    """What a server says of its commands.
+    """The descriptions of a node's commands.
 
     Args:
         docs: the reply to `COMMAND DOCS`.
 
     Raises:
-        ProtocolError: this is no such reply.
+        ProtocolError: the reply has another form.
     """
 
     def __init__(self, docs: ShellReply) -> None:
@@ -60,7 +60,7 @@ class Help:
         return [" ".join((name.upper(), *map(_syntax, command.arguments))), command.summary]
 
     def complete(self, before: Sequence[str], word: str) -> list[str]:
-        """Returns what the last word of a line may become.
+        """Returns the completions of the last word of a line.
 
         Args:
             before: the words before it.

@@ -19,17 +19,17 @@ from quorate.wire.errors import ProtocolError
 
 _MAX_ATTEMPTS = 3  # if the connection is lost each time
 _ABOUT_THE_CONNECTION = frozenset({b"AUTH", b"HELLO", b"MULTI", b"SELECT", b"WATCH"})
-"""They change no data. Without their effect, the commands after them would do something else."""
+"""These commands change no data, but later commands depend on them, so they are repeated."""
 _ABORTED = ErrorReply("EXECABORT", "Transaction discarded because of previous errors.")
 _LOGIN_IN_TRANSACTION = ErrorReply("ERR", "the shell sends no login inside a transaction")
 
 
 class NoServerError(Exception):
-    """No server can execute the command, and nothing was changed. The text has the reasons."""
+    """No node can execute the command, and nothing was changed. The text has the reasons."""
 
 
 class UnansweredError(Exception):
-    """A command got no reply; the text says what became of it.
+    """A command got no reply; the text says whether it may have been executed.
 
     Attributes:
         may_be_executed: whether the command may have changed something.
@@ -41,16 +41,16 @@ class UnansweredError(Exception):
 
 
 class ShellSession:
-    """Executes commands on one of the servers.
+    """Executes commands on one of the nodes.
 
     Args:
-        servers: `HOST:PORT` each.
+        servers: the addresses of the nodes, as `HOST:PORT`.
         access: TLS and the first login.
 
     Attributes:
         access: TLS and the last login that has succeeded.
-        server: the one in use; empty if none can be reached.
-        database: the one that was chosen last.
+        server: the address of the node in use; empty if none can be reached.
+        database: the database that was selected last.
         is_in_transaction: whether commands are queued for `EXEC`.
     """
 
@@ -70,7 +70,7 @@ class ShellSession:
         """Sends a command and returns its reply. Only a command that changes no data is repeated.
 
         Raises:
-            NoServerError: no server can be reached, or none answers.
+            NoServerError: no node can be reached, or none answers.
             UnansweredError: the connection was lost.
         """
         name = words[0].upper()
@@ -90,7 +90,7 @@ class ShellSession:
                 if name not in self._repeatable or self.is_in_transaction:
                     raise self.note_unanswered(name) from error
             else:
-                self._follow(name, words, reply)
+                self._track_state(name, words, reply)
                 if login is not None and not isinstance(reply, ErrorReply):
                     self.access = login
                     if connection.needs_login:
@@ -99,7 +99,7 @@ class ShellSession:
         raise NoServerError(f"no server answers {escape(name)}: each ends the connection")
 
     def _login_in(self, words: Sequence[bytes]) -> Access | None:
-        """Returns the access that a command asks for; None if it is no login."""
+        """Returns the access that a command asks for; None if it is not a login."""
         match [word.upper() for word in words]:
             case [b"AUTH", _]:
                 return Access(None, words[1], self.access.tls)
@@ -128,7 +128,7 @@ class ShellSession:
         self._must_discard |= self.is_in_transaction
 
     def note_unanswered(self, name: bytes) -> UnansweredError:
-        """Notes that a command got no reply; returns the error that says what became of it."""
+        """Notes that a command got no reply; returns the error that describes its outcome."""
         no_reply = f"no reply to {escape(name)} from {self.server}"
         if self.is_in_transaction and name != b"EXEC":
             outcome, may_be_executed = "the transaction will not be executed", False
@@ -142,13 +142,13 @@ class ShellSession:
         return UnansweredError(f"{no_reply}: {outcome}", may_be_executed=may_be_executed)
 
     def connect(self, login: Access | None = None) -> ShellConnection:
-        """Returns the connection, or a new one if the server has ended it.
+        """Returns the connection, or a new one if the node has ended it.
 
         Args:
             login: replaces `access` if a new connection is made.
 
         Raises:
-            NoServerError: all servers have been tried.
+            NoServerError: all nodes have been tried.
         """
         if self._connection is not None:
             if self._connection.is_open:
@@ -173,7 +173,7 @@ class ShellSession:
         raise NoServerError(with_advice(f"no server can be reached: {'; '.join(failures)}"))
 
     def _prepared_connection(self, server: str, access: Access) -> ShellConnection:
-        """Connects, and restores what was chosen on the last connection."""
+        """Connects, and restores the database and the transaction of the last connection."""
         connection = ShellConnection(server, access)
         self._check_cluster(connection)
         descriptions = connection.call(b"COMMAND")
@@ -186,7 +186,7 @@ class ShellSession:
         return connection
 
     def _check_cluster(self, connection: ShellConnection) -> None:
-        """Closes a connection to another cluster than before, and raises `PermissionError`."""
+        """Closes the connection and raises `PermissionError` if it leads to another cluster."""
         replies = map(connection.call, () if connection.needs_login else CLUSTER_QUERIES)
         answer = parse_identity_reply(
             next((r for r in replies if not isinstance(r, ErrorReply)), None)
@@ -198,8 +198,8 @@ class ShellSession:
                 f"{self._pin.cluster}: start another shell if you mean that cluster"
             )
 
-    def _follow(self, name: bytes, words: Sequence[bytes], reply: ShellReply) -> None:
-        """Notes what a command has changed for those after it."""
+    def _track_state(self, name: bytes, words: Sequence[bytes], reply: ShellReply) -> None:
+        """Records how a command has changed the connection's state."""
         if isinstance(reply, ErrorReply) and reply.code != "EXECABORT":
             return
         match name:

@@ -1,6 +1,6 @@
 """Puts members beside their scores and values, so that `quorate shell` shows each on one line.
 
-RESP2 sends them as flat arrays of strings, as RESP3 does for scans. Only the command tells what
+RESP2 sends them as flat arrays of strings, as RESP3 does for scans. Only the command shows what
 such an array means.
 """
 
@@ -58,14 +58,14 @@ def _scan_options(arguments: list[bytes]) -> list[bytes]:
 
 
 def _has_scores(name: bytes, arguments: list[bytes]) -> bool:
-    """Whether a command that has succeeded answers members with scores."""
+    """Whether a command that has succeeded returns members with scores."""
     if name in {b"ZDIFF", b"ZINTER", b"ZUNION"}:
         return b"WITHSCORES" in arguments[1 + int(arguments[0]) :]
     return name in {b"ZPOPMAX", b"ZPOPMIN"} or (name in _RANGES and b"WITHSCORES" in arguments[1:])
 
 
 def _pairs(items: list[ShellReply]) -> list[tuple[ShellReply, ShellReply]]:
-    """Takes a flat array, or one of arrays of two."""
+    """Returns the pairs in a flat array, or in an array of pairs."""
     flat = [part for item in items for part in (item if isinstance(item, list) else [item])]
     return list(zip(flat[::2], flat[1::2], strict=False))
 

@@ -14,7 +14,7 @@ _ESCAPED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", "\b": r"\b", "\a": r"\a"}
 _QUOTED = _ESCAPED | {'"': r"\"", "\\": r"\\"}
 _MEANINGS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
-# As `sdssplitargs` of Redis: quotes may begin in the middle of a word, and end it. No repeat is
+# Like `sdssplitargs` in Redis: quotes may begin in the middle of a word, and end it. No repeat is
 # possessive: those match wrongly before Python 3.11.5.
 _word = re.compile(
     rb"""
@@ -27,7 +27,7 @@ _blanks = re.compile(rb"\s*").match
 _escape = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
 
 
-def split_words(line: bytes) -> list[bytes]:
+def split_line(line: bytes) -> list[bytes]:
     r"""Splits a line into a command and its arguments, as `redis-cli` does.
 
     Words may be in double quotes, with escapes such as `\n` and `\x00`, or in single quotes, where

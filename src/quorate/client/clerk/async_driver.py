@@ -71,7 +71,7 @@ class AsyncDriver:
         loop = self._running_loop()
         now = loop_time_us(loop)
         if number in self._connections:
-            self._connections[number].take_progress()  # it is reported here in any case
+            self._connections[number].take_progress()  # resets it: progress is reported next
         self._core.progressed(number, now)
         for reply in replies:
             self._core.received(number, reply, now)
@@ -84,7 +84,8 @@ class AsyncDriver:
         )
         self._turn(loop)
 
-    # ------------------------------------------------------------------ orders of the core
+    # ------------------------------------------------------------------ actions that the core
+    # requests
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.get_running_loop()
@@ -95,7 +96,7 @@ class AsyncDriver:
         return loop
 
     def _schedule_turn(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Has one turn follow all calls that are ready now, so that they share one write."""
+        """Schedules one turn after all calls that are ready now, so that they share one write."""
         if not self._is_turn_due:
             self._is_turn_due = True
             loop.call_soon(self._turn, loop)
@@ -116,7 +117,7 @@ class AsyncDriver:
         self._set_timer(loop)
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Sets the timer to the core's deadline, unless it goes off earlier, which does no harm."""
+        """Sets the timer to the core's deadline, unless it fires earlier, which is harmless."""
         deadline = self._core.deadline()
         if deadline is None or (self._timer is not None and self._timer_at <= deadline):
             return
@@ -163,7 +164,7 @@ class AsyncDriver:
         self._track_closing(connection.closed)
 
     def _track_closing(self, future: asyncio.Future[None]) -> None:
-        """Has `close` wait for this."""
+        """Makes `close` wait for this future."""
         if not future.done():
             self._closing.add(future)
             future.add_done_callback(self._closing.discard)

@@ -61,8 +61,9 @@ class AsyncClerk(BaseClerk[Async]):
         again from the start, until the timeout. So it should do nothing else that must not happen
         twice.
 
-        `t` also has `list`, `hash` and the other collections. If a write to one fails because of
-        what it holds, the other writes stand: `PartlyExecutedError`.
+        `t` also has `list`, `hash` and the other collections. If a write to a collection fails
+        because of its contents, the other writes stay in effect, and `PartlyExecutedError` is
+        raised.
 
         If `change` raises an exception, nothing is written.
         """

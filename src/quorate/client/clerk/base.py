@@ -1,7 +1,7 @@
 """What `Clerk` and `AsyncClerk` share: their arguments, and their methods on keys.
 
-A method here only builds an operation. Each Clerk gets a function of its own kind for it: a plain
-one or a coroutine function.
+A method here only builds an operation. `Clerk` gets a plain function that executes the operation,
+and `AsyncClerk` a coroutine function.
 """
 
 import functools
@@ -135,7 +135,7 @@ class BaseClerk(HandleSource[Mode_co]):
     def expire(
         self, key: bytes | str, ttl: float | None, *, timeout: float | None = None
     ) -> Timed[bool]:
-        """Lets `key` expire after `ttl` seconds; returns whether the key exists.
+        """Makes `key` expire after `ttl` seconds; returns whether the key exists.
 
         If `ttl` is None, the key does not expire any more. Then this returns whether the key exists
         and would have expired.
@@ -176,7 +176,7 @@ class BaseClerk(HandleSource[Mode_co]):
         *,
         timeout: float | None = None,
     ) -> Timed[ScriptResult]:
-        """Runs a Lua script once, at one instant, with these `KEYS` and `ARGV`.
+        """Runs a Lua script once and atomically, with these `KEYS` and `ARGV`.
 
         Returns its result as bytes, an int, None, or a list of these.
 
@@ -199,7 +199,7 @@ class BaseClerk(HandleSource[Mode_co]):
         """Yields all keys that begin with `prefix`, in no particular order.
 
         The nodes are asked for up to 1,000 keys at a time, and `timeout` is for each of these
-        reads. A key that exists all the time comes exactly once. One that is created or deleted
-        meanwhile comes once or not at all.
+        reads. A key that exists throughout the scan is yielded exactly once. A key that is created
+        or deleted meanwhile is yielded once or not at all.
         """
         return self._mode(timeout).scan(operations.scan(prefix))

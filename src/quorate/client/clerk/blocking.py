@@ -46,9 +46,9 @@ class Clerk(BaseClerk[Blocking]):
             strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
             them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login.
         username: the user to log in as; `default` if there is only a password.
-        password: of that user.
+        password: that user's password.
         tls: True for TLS, or a context of your own. `ca` and `cert` imply it.
-        ca: a file with the authorities to trust; by default those of the system.
+        ca: a file with the certificate authorities to trust; by default the system's.
         cert: a file with the Clerk's own certificate, for nodes that ask for one.
         key: a file with its private key.
         settings: limits and timeouts.
@@ -80,8 +80,9 @@ class Clerk(BaseClerk[Blocking]):
         that it has read was changed meanwhile. Otherwise it runs again from the start, until the
         timeout. So it should do nothing else that must not happen twice.
 
-        `t` also has `list`, `hash` and the other collections. If a write to one fails because of
-        what it holds, the other writes stand: `PartlyExecutedError`.
+        `t` also has `list`, `hash` and the other collections. If a write to a collection fails
+        because of its contents, the other writes stay in effect, and `PartlyExecutedError` is
+        raised.
 
         If `change` raises an exception, nothing is written.
         """

@@ -111,7 +111,7 @@ class BlockingDriver:
         return outcome.result
 
     def _advance(self) -> CallOutcome | None:
-        """Does what the core says; returns the outcome of the call once there is one."""
+        """Performs the core's actions; returns the outcome of the call once there is one."""
         self._core.wake(monotonic_us())
         ready = self._core.take_ready()
         self._is_core_running = False
@@ -191,7 +191,7 @@ class _Connections:
         self._connections: dict[int, BlockingConnection] = {}
 
     def carry_out(self, ready: ClerkReady) -> None:
-        """Closes and makes connections, and sends requests, as the core says."""
+        """Closes and makes connections, and sends requests, as the core asks."""
         for number in ready.disconnect:
             self._close(number)
         for connect in ready.connect:
@@ -221,7 +221,7 @@ class _Connections:
         poll.poll(None if seconds is None else seconds * 1000)
 
     def take_events(self) -> list[_Event]:
-        """Returns what has happened since the last call, without waiting."""
+        """Returns the events since the last call, without waiting."""
         events: list[_Event] = []
         for number, connection in self._connections.items():
             replies: list[ReceivedReply] = []

@@ -1,6 +1,6 @@
-"""Transactions of the Clerks: runs the caller's function until its result counts.
+"""Transactions of the Clerks: runs the caller's function again until there is no conflict.
 
-What that means is decided in `quorate.client.core.clerk.transactions`.
+`quorate.client.core.clerk.transactions` decides what a conflict is.
 """
 
 import inspect
@@ -18,7 +18,7 @@ from quorate.client.clerk.handles.modes import (
 )
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.core.clerk.arguments import encode
-from quorate.client.core.clerk.operations import Basis, Operation
+from quorate.client.core.clerk.operations import Operation, TransactionBasis
 from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
 from quorate.client.core.errors import ClerkError
 
@@ -33,19 +33,19 @@ class _BaseTransaction(HandleSource[Mode_co]):
         self._execute = execute
 
     def put(self, key: bytes | str, value: bytes | str, *, ttl: float | None = None) -> None:
-        """Sets `key` to `value` at the end; with `ttl`, it expires after as many seconds."""
+        """Sets `key` to `value` at the commit; with `ttl`, it expires after that many seconds."""
         self._run.put(key, value, ttl)
 
     def delete(self, key: bytes | str) -> None:
-        """Deletes `key` at the end, if it exists then."""
+        """Deletes `key` at the commit, if it exists then."""
         self._run.delete(key)
 
 
 class Transaction(_BaseTransaction[InTransaction]):
-    """What the function given to `Clerk.transaction` reads and writes with.
+    """The argument of the function given to `Clerk.transaction`; it reads and writes keys.
 
-    A read of a string sees the writes that the function has made before it. A collection is read
-    before it is written.
+    A read of a string sees the writes that the function has made before it. A collection cannot
+    be read after the function has written it.
     """
 
     def get(self, key: bytes | str) -> bytes:
@@ -65,10 +65,10 @@ class Transaction(_BaseTransaction[InTransaction]):
 
 
 class AsyncTransaction(_BaseTransaction[InAsyncTransaction]):
-    """What the function given to `AsyncClerk.transaction` reads and writes with.
+    """The argument of the function given to `AsyncClerk.transaction`; it reads and writes keys.
 
-    A read of a string sees the writes that the function has made before it. A collection is read
-    before it is written.
+    A read of a string sees the writes that the function has made before it. A collection cannot
+    be read after the function has written it.
     """
 
     async def get(self, key: bytes | str) -> bytes:
@@ -94,12 +94,12 @@ def _check_no_timeout(timeout: float | None) -> None:
 
 def _with_basis(execute: Callable[[Operation[Any]], Any]) -> Callable[[Operation[Any]], Any]:
     """Returns a function that executes the operations of one run."""
-    basis = Basis()
+    basis = TransactionBasis()
     return lambda operation: execute(msgspec.structs.replace(operation, basis=basis))
 
 
 def run_transaction(change: Callable[[Transaction], Result], execute_any: Execute) -> Result:
-    """Runs `change` until its result or its exception counts."""
+    """Runs `change` until a run has no conflict; returns its result or raises its exception."""
     if inspect.iscoroutinefunction(change):
         raise TypeError("change must be a plain function; `AsyncClerk` takes an async one")
     while True:
@@ -129,7 +129,7 @@ def _checked(changing: Awaitable[Result]) -> Awaitable[Result]:
 async def run_async_transaction(
     change: Callable[[AsyncTransaction], Awaitable[Result]], execute_any: AsyncExecute
 ) -> Result:
-    """Does as `run_transaction`."""
+    """Like `run_transaction`, for an async function."""
     while True:
         run, execute = TransactionRun(), _with_basis(execute_any)
         try:

@@ -1,4 +1,4 @@
-"""What a client needs to be let in: TLS, and a user with a password."""
+"""The credentials of a client: TLS, and a user with a password."""
 
 import os
 import ssl
@@ -20,8 +20,8 @@ class Access:
     """How a client connects and logs in. By default in plain text, and without a login.
 
     Args:
-        username: `default`, if there is only a password.
-        password: empty, if there is only a user.
+        username: the user; `default` if only a password is given.
+        password: the password; empty if only a user is given.
         tls: a context for the client's side.
 
     Attributes:
@@ -61,10 +61,10 @@ def access_to(
     urls: Urls,
     username: str | bytes | None,
     password: str | bytes | None,
-    tls: ssl.SSLContext | bool | None,  # noqa: FBT001 - as the Clerks take it
+    tls: ssl.SSLContext | bool | None,  # noqa: FBT001 - as in the signature of the Clerks
     files: tuple[FilePath | None, ...] = (),
 ) -> Access:
-    """Combines the arguments of a Clerk with what its addresses hold; the arguments win.
+    """Combines the arguments of a Clerk with the login and TLS in its URLs; the arguments win.
 
     `files` are the arguments of `client_context`.
 
@@ -114,13 +114,13 @@ def client_context(
     key: FilePath | None = None,
     crl: FilePath | None = None,
 ) -> ssl.SSLContext:
-    """Returns a context that checks the certificates of servers, and their names.
+    """Returns a context that checks the certificates of nodes, and their names.
 
     Args:
-        ca: the certificates of the trusted authorities; by default those of the system.
-        cert: the client's own certificate, for servers that ask for one.
+        ca: the certificates of the trusted certificate authorities; by default the system's.
+        cert: the client's own certificate, for nodes that ask for one.
         key: its private key, unless that is in the same file.
-        crl: a list of revoked certificates from each of the authorities.
+        crl: a list of revoked certificates from each certificate authority.
 
     Raises:
         ValueError: a file cannot be used; the text says why.
@@ -164,7 +164,7 @@ def _load_own_certificate(context: ssl.SSLContext, cert: FilePath, key: FilePath
 
 
 def tls_problem(error: BaseException | None) -> str:
-    """Returns why TLS with a server cannot work; empty if another attempt may succeed."""
+    """Returns why TLS with a node cannot work; empty if another attempt may succeed."""
     if isinstance(error, ssl.SSLCertVerificationError):
         problem = f"its certificate is not trusted ({error.verify_message.rstrip('.')})"
         if error.verify_code in _WRONG_NAME:

@@ -1,4 +1,4 @@
-"""Sends commands to particular servers, to inspect a cluster.
+"""Sends commands to particular nodes, to inspect a cluster.
 
 Unlike a Clerk, this neither looks for the leader nor repeats commands.
 """
@@ -32,30 +32,30 @@ _decode_status = msgspec.json.Decoder(NodeStatus).decode
 
 
 class NoAnswerError(Exception):
-    """The server did not answer in time, or is no server of Quorate."""
+    """The node did not answer in time, or is not a Quorate node."""
 
 
 class AccessRefusedError(NoAnswerError):
-    """The server refuses the login or the permission, or TLS with it cannot work."""
+    """The node refuses the login or the permission, or TLS with it cannot work."""
 
 
 class UncheckedLoginError(NoAnswerError):
-    """The server runs, but cannot check the login now."""
+    """The node runs, but cannot check the login now."""
 
 
 async def ask(
     server: str, *arguments: bytes, timeout_s: float, access: Access = ANONYMOUS
 ) -> ReceivedReply:
-    """Sends one command to one server and returns its reply, which may be an error reply.
+    """Sends one command to one node and returns its reply, which may be an error reply.
 
     Args:
         server: `HOST:PORT`.
         arguments: the command's name and its arguments.
-        timeout_s: for connecting and the whole reply.
+        timeout_s: the time allowed for connecting and the whole reply.
         access: TLS and the login.
 
     Raises:
-        AccessRefusedError: the client was not let in, so the command was not executed.
+        AccessRefusedError: access was refused, so the command was not executed.
         NoAnswerError: no reply came.
     """
     deadline = asyncio.get_running_loop().time() + timeout_s
@@ -66,12 +66,12 @@ async def ask(
 
 
 class ServerConnection:
-    """A connection to one server. Its coroutines raise the errors of `ask`.
+    """A connection to one node. Its coroutines raise the errors of `ask`.
 
     Args:
         server: `HOST:PORT`.
         access: TLS and the login.
-        timeout_s: for connecting with the login, and for each reply.
+        timeout_s: the time allowed for connecting and logging in, and again for each reply.
     """
 
     def __init__(self, server: str, access: Access, *, timeout_s: float) -> None:
@@ -81,7 +81,7 @@ class ServerConnection:
         self._connection: AsyncConnection | None = None
         self._unsent: list[bytes] = []
         self._replies: deque[ReceivedReply] = deque()
-        self._has_news = asyncio.Event()
+        self._changed = asyncio.Event()
         self._failure: Exception | None = None
         self._is_logging_in = False
         self._has_replied = False
@@ -93,7 +93,7 @@ class ServerConnection:
             connection = AsyncConnection(self._server, self._access.tls, self)
             await connection.open(timeout_s=self._timeout_s)
             self._connection = connection
-        if self._access.login:  # alone: after a refusal, a command would run as `default`
+        if self._access.login:  # sent alone: after a refusal, a command would run as `default`
             self._is_logging_in = True
             self.submit(*self._access.login)
             reply = await self.next_reply(deadline)
@@ -106,7 +106,7 @@ class ServerConnection:
         self._unsent.append(encode_command(*arguments))
 
     async def next_reply(self, deadline: float | None = None) -> ReceivedReply:
-        """Returns the next reply; a deadline in the loop's time takes the place of the timeout."""
+        """Returns the next reply; a deadline in the loop's time replaces the timeout."""
         if not self._replies:
             deadline = deadline or asyncio.get_running_loop().time() + self._timeout_s
             with self._explained_errors():
@@ -118,7 +118,7 @@ class ServerConnection:
         return reply
 
     def close(self) -> None:
-        """Ends the connection at once. Commands that have not reached the server are dropped."""
+        """Ends the connection at once. Commands that have not reached the node are dropped."""
         if self._connection is not None:
             self._connection.abort()
 
@@ -127,12 +127,12 @@ class ServerConnection:
             self._connection.pause_reading()
         self._replies += replies
         self._has_replied |= bool(replies)
-        self._has_news.set()
+        self._changed.set()
 
     def connection_lost(self, error: Exception | None) -> None:
         closed = _CLOSED if self._has_replied else _CLOSED_AT_ONCE
         self._failure = error or ConnectionResetError(closed)
-        self._has_news.set()
+        self._changed.set()
 
     async def _receive_replies(self) -> None:
         assert self._connection is not None
@@ -143,8 +143,8 @@ class ServerConnection:
         while not self._replies:
             if self._failure is not None:
                 raise self._failure
-            self._has_news.clear()
-            await self._has_news.wait()
+            self._changed.clear()
+            await self._changed.wait()
 
     @contextlib.contextmanager
     def _explained_errors(self) -> Iterator[None]:
@@ -167,23 +167,23 @@ class ServerConnection:
 
 
 def command_to_member(member: int | None, *command: bytes) -> tuple[bytes, ...]:
-    """Returns the command that has a server pass a command on to a member, if one is given."""
+    """Wraps a command so that a node relays it to `member`; with None it stays as it is."""
     return command if member is None else (b"QUORATE.ASK", b"%d" % member, *command)
 
 
 async def read_status(
     server: str, *, timeout_s: float, member: int | None = None, access: Access = ANONYMOUS
 ) -> NodeStatus:
-    """Returns the status of a server, or of another member that this server asks.
+    """Returns the status of a node, or of another member that this node asks.
 
     Args:
         server: `HOST:PORT`.
-        timeout_s: for the whole answer.
-        member: the id of the other member; None for the server itself.
+        timeout_s: the time allowed for the whole answer.
+        member: the id of the other member; None for the node itself.
         access: TLS and the login.
 
     Raises:
-        NoAnswerError: it cannot be reached, or is no node of Quorate; the text says which.
+        NoAnswerError: it cannot be reached, or is not a Quorate node; the text says which.
     """
     command = command_to_member(member, b"QUORATE.STATUS")
     reply = await ask(server, *command, timeout_s=timeout_s, access=access)
@@ -206,14 +206,13 @@ async def ask_status(
 
 
 def parse_status(reply: bytes) -> NodeStatus | None:
-    """Decodes an answer to `QUORATE.STATUS`; returns None if it is no status."""
+    """Decodes an answer to `QUORATE.STATUS`; returns None if it is not a status."""
     try:
         status = _decode_status(reply)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
-    if (
-        status.findings is None and status.certificates
-    ):  # an earlier release, which reports no Unix time
+    # An earlier release reports no Unix time.
+    if status.findings is None and status.certificates:
         return msgspec.structs.replace(status, clock_ms=wall_clock_ms())
     return status
 
@@ -221,7 +220,7 @@ def parse_status(reply: bytes) -> NodeStatus | None:
 async def ask_statuses(
     servers: Sequence[str], *, timeout_s: float, access: Access = ANONYMOUS
 ) -> list[NodeStatus | None]:
-    """Asks all servers at the same time; returns their statuses in the order of `servers`."""
+    """Asks all nodes at the same time; returns their statuses in the order of `servers`."""
     return await asyncio.gather(
         *(ask_status(server, timeout_s=timeout_s, access=access) for server in servers)
     )

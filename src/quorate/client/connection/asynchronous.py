@@ -28,10 +28,10 @@ class AsyncConnection(asyncio.Protocol):
     Args:
         server: `HOST:PORT`.
         tls: None for plain text.
-        listener: gets no event after `abort`.
+        listener: receives the events, but none after `abort`.
 
     Attributes:
-        closed: is done when the socket is closed.
+        closed: a future that completes when the socket is closed.
     """
 
     def __init__(self, server: str, tls: ssl.SSLContext | None, listener: ReplyListener) -> None:
@@ -46,7 +46,7 @@ class AsyncConnection(asyncio.Protocol):
         self._sent: SentBytes
 
     async def open(self, *, timeout_s: float) -> None:
-        """Connects, which the other methods need; raises `OSError`."""
+        """Connects, or raises `OSError`. Call this before any other method."""
         connected = await connect(parse_address(self._server), timeout_s=timeout_s)
         await asyncio.get_running_loop().create_connection(lambda: self, sock=connected)
 

@@ -25,7 +25,7 @@ class BlockingConnection:
         connected: the socket.
         server: `HOST:PORT`.
         tls: None for plain text.
-        parser: chooses the types of statuses and errors.
+        parser: a parser with other types for statuses and errors than the default.
 
     Attributes:
         timeout_s: the longest silence of the server while a method waits; None for no limit.
@@ -61,7 +61,7 @@ class BlockingConnection:
     # ------------------------------------------------------------------ methods that wait
 
     def shake_hands(self) -> None:
-        """Completes the TLS handshake, if there is one. The methods below need that."""
+        """Completes the TLS handshake, if there is one. Call this before sending commands."""
         self.send([])
         while self._encryption.is_in_handshake:
             self._wait(select.POLLIN)
@@ -120,7 +120,7 @@ class BlockingConnection:
 
     @property
     def awaited_events(self) -> int:
-        """What to poll for."""
+        """The events to poll for."""
         return select.POLLIN | select.POLLOUT if self._outgoing else select.POLLIN
 
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:

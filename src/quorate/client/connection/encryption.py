@@ -1,7 +1,7 @@
 """The TLS of a client's connection, without I/O.
 
-Clients encrypt here, and not in a socket or transport. So they count the same bytes as the system
-does, which shows whether a large request still moves on a slow line.
+Clients encrypt here, and not in a socket or transport. That way they count the same bytes as the
+kernel, which shows whether a large request is still progressing on a slow network.
 """
 
 import ssl
@@ -13,7 +13,7 @@ from quorate.runtime.tls.session import TlsSession
 class Encryption:
     """Turns requests into bytes for the socket, and its bytes into plain text.
 
-    The first `send` starts the handshake, and requests wait until it has proved the server. Both
+    The first `send` starts the handshake, and requests wait until it has verified the server. Both
     methods can raise `ssl.SSLError`.
 
     Args:

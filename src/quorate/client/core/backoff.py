@@ -9,7 +9,7 @@ class Backoff:
     Args:
         minimum_us: the bound of the first pause; it doubles with each failure.
         maximum_us: the largest bound.
-        rng: spreads the attempts of several clients.
+        rng: the source of the jitter, which spreads the attempts of several clients.
     """
 
     def __init__(self, *, minimum_us: int, maximum_us: int, rng: random.Random) -> None:

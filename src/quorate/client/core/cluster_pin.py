@@ -13,35 +13,35 @@ from quorate.wire.cluster_identity import ClusterIdentity, IdentityReply
 MIN_OUTAGE_US = 2_000_000
 """How long a client's cluster must have failed, unless other clusters have all its addresses."""
 MAX_IDLE_US = 1_000_000
-"""After a longer pause between two calls, failures before it say nothing any more."""
+"""After a longer pause between two calls, the failures before the pause no longer count."""
 HAS_NO_DATA = "it has no data yet"
-"""Why a node does not tell its cluster."""
+"""The reason why a node reports no cluster."""
 
 
 class ClusterPin:
     """The cluster of one client. All its connections share this, also in several threads.
 
     Attributes:
-        follows: whether the client goes on in a successor. One that builds on its own earlier
-            writes must not: the successor may lack them.
-        moves: how often the client has followed a successor. What it has learned of sessions and
-            indices holds only while this number stays.
+        follows: whether the client switches to a successor. A client that builds on its own
+            earlier writes must not: the successor may lack them.
+        generation: how often the client has followed a successor. What it has learned of sessions
+            and indices holds only while this number stays.
         served_at: when the cluster was last seen to serve, in microseconds.
-        replaceable_at: the addresses of the cluster, as long as the client has it only from an
-            earlier client. If the cluster is gone, this client takes any that has one of them.
+        replaceable_at: the addresses of the cluster, while the pin is only inherited from an
+            earlier client. If that cluster is gone, any cluster at one of them may replace it.
     """
 
     def __init__(self, *, follows: bool = True) -> None:
         self.follows = follows
-        self.moves = 0
+        self.generation = 0
         self.served_at = 0
         self.replaceable_at: Collection[str] = ()
-        self._clusters: dict[int, ClusterIdentity] = {}  # by `moves`; `setdefault` is atomic
+        self._clusters: dict[int, ClusterIdentity] = {}  # by `generation`; `setdefault` is atomic
 
     @property
     def cluster(self) -> ClusterIdentity | None:
         """The present cluster; None before a node has answered."""
-        return self._clusters.get(self.moves)
+        return self._clusters.get(self.generation)
 
     def suggest(self, cluster: ClusterIdentity | None, addresses: Collection[str]) -> None:
         """Pins the cluster that an earlier client has used at these addresses, unless pinned."""
@@ -52,31 +52,31 @@ class ClusterPin:
 
     def admits(self, cluster: ClusterIdentity) -> bool:
         """Whether a node of this cluster may be used. The first cluster is pinned."""
-        moves = self.moves
-        own = self._clusters.setdefault(moves, cluster)
+        generation = self.generation
+        own = self._clusters.setdefault(generation, cluster)
         if not own.matches(cluster):
             return False
         if cluster.identity and not own.is_always_known:
-            self._clusters[moves] = cluster
+            self._clusters[generation] = cluster
         self.replaceable_at = ()
         return True
 
-    def follow(self, successor: ClusterIdentity, *, after_moves: int) -> None:
+    def follow(self, successor: ClusterIdentity, *, after_generation: int) -> None:
         """Pins another cluster, unless another connection has moved the client meanwhile."""
-        self._clusters.setdefault(after_moves + 1, successor)
-        self.moves = max(self.moves, after_moves + 1)
+        self._clusters.setdefault(after_generation + 1, successor)
+        self.generation = max(self.generation, after_generation + 1)
 
 
 class ClusterSearch:
-    """What one connection, or one Clerk, has found at the addresses since its cluster last served.
+    """The failures and other clusters that a connection or Clerk has met since its cluster served.
 
     Args:
-        pin: of the client.
-        given: the addresses from the program. Another cluster at any other address is no error:
+        pin: the client's pin.
+        given: the addresses from the program. Another cluster at any other address is not an error:
             nodes may announce addresses that lead elsewhere from here.
 
     Attributes:
-        pin: shared with the client's other searches.
+        pin: the pin, shared with the client's other searches.
     """
 
     def __init__(self, pin: ClusterPin, given: Collection[str]) -> None:
@@ -95,7 +95,7 @@ class ClusterSearch:
             self._others.clear()
 
     def note_failure(self, address: str, now: int) -> None:
-        """Notes that nothing serves at an address. A refused login is no such failure."""
+        """Notes that nothing serves at an address. A refused login does not count."""
         self._failed_at[address] = self._last_failure_at = now
 
     def objection(
@@ -104,20 +104,20 @@ class ClusterSearch:
         """Returns why the node at an address must not be used; None if it may.
 
         Args:
-            address: of the node.
-            reply: what it says of its cluster.
+            address: the node's address.
+            reply: the identity that it reports.
             known: all addresses at which the client's cluster may be.
-            now: microseconds.
+            now: the time in microseconds.
         """
         pin, cluster = self.pin, reply.cluster
-        moves, own = pin.moves, pin.cluster
+        generation, own = pin.generation, pin.cluster
         if not pin.admits(cluster):
             own = own or pin.cluster
             assert own is not None
             self._others[address] = cluster
             self.note_failure(address, now)
             if self._may_follow(address, cluster, own) and self._is_gone(known, now):
-                pin.follow(cluster, after_moves=moves)
+                pin.follow(cluster, after_generation=generation)
                 self._failed_at.clear()
                 self._others.clear()
             if not pin.admits(cluster):

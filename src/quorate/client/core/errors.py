@@ -32,7 +32,7 @@ class OutOfMemoryError(NotExecutedError):
 
 
 class AccessError(NotExecutedError):
-    """The Clerk is not let in, or not allowed to do this. Calling again does not help."""
+    """The Clerk is refused access, or lacks a permission. Calling again does not help."""
 
 
 class AuthenticationError(AccessError):
@@ -50,8 +50,8 @@ class TlsError(AccessError):
 class WrongClusterError(NotExecutedError):
     """No node of the client's cluster serves, and another cluster answers at one of its addresses.
 
-    The client goes on when its own cluster serves again. To use the other one, make a new client
-    with the addresses of that cluster only.
+    The client works again when its own cluster serves again. To use the other one, make a new
+    client with the addresses of that cluster only.
     """
 
 
@@ -94,7 +94,7 @@ class PartlyExecutedError(OutcomeUnknownError):
 class ScriptError(OutcomeUnknownError):
     """A script was run once and ended with an error, or does not compile; the text is the error.
 
-    What it wrote before its own error stands. Of a script that reached a limit, nothing does.
+    The writes before its own error stay in effect. If it reached a limit, all are undone.
     """
 
 
@@ -150,16 +150,16 @@ _BUSY = (
     "TRYAGAIN too many",
     "too many failed logins",  # redis-py may have removed TRYAGAIN
 )
-"""The beginnings of these errors. A code alone may also be that of a script's error."""
+"""The prefixes of the errors of a busy node. The code alone could come from a script's error."""
 _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
-"""The Clerk sends only what the latest level has, so an earlier level is the cause of these."""
+"""The Clerk sends only valid commands, so these errors mean that the feature level is too low."""
 _TOO_LARGE = tuple(
     f"{what} exceeds maximum" for what in ("key", "request", "string", "transaction")
 )
 
 
 def ends_connection(refusal: ErrorReply) -> bool:
-    """Whether the node reads nothing behind the request. At level 1, a large one does that."""
+    """Whether the node stops reading after the request, as for a large one at feature level 1."""
     return refusal.code == "ERR" and refusal.text.startswith("Protocol error")
 
 

@@ -1,6 +1,6 @@
 """The addresses at which a client looks for its cluster, and the order of a round.
 
-The Clerk (`servers`) and `quorate.Redis` (`pipelines.known_cluster`) both choose from such a list.
+The Clerk (`server_choice`) and `quorate.Redis` (`known_cluster`) both choose from such a list.
 """
 
 from collections.abc import Iterable, Sequence
@@ -14,7 +14,7 @@ class ServerList:
     Threads may share it: each change is one assignment.
 
     Attributes:
-        given: at least one. They are never forgotten.
+        given: the addresses from the program, at least one. They are never forgotten.
     """
 
     def __init__(self, given: Sequence[str]) -> None:
@@ -28,7 +28,7 @@ class ServerList:
 
     @property
     def as_of(self) -> int:
-        """The index of `members`; it grows with each change of the members."""
+        """The log index of `members`; it grows with each change of the members."""
         return self._newest[0]
 
     def set_members(self, members: tuple[str, ...], *, as_of: int) -> None:
@@ -41,14 +41,14 @@ def joined(*lists: Iterable[str]) -> tuple[str, ...]:
 
 
 def round_from(servers: tuple[str, ...], server: str, *, skip: int = 0) -> tuple[str, ...]:
-    """Returns a round that begins `skip` places behind `server`, if that is on the list."""
+    """Returns a round that begins `skip` places after `server`, if that is on the list."""
     first = servers.index(server) + skip if server in servers else 0
     return servers[first:] + servers[:first]
 
 
-def addresses_in(words: Iterable[object]) -> tuple[str, ...]:
+def addresses_in(items: Iterable[object]) -> tuple[str, ...]:
     """Returns the valid addresses in a node's reply, each once."""
-    texts = [word.decode(errors="replace") for word in words if isinstance(word, bytes)]
+    texts = [item.decode(errors="replace") for item in items if isinstance(item, bytes)]
     return joined(filter(address_or_none, texts))
 
 

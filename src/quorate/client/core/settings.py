@@ -11,25 +11,25 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         window: the most writes that may wait for their replies; further writes wait to be sent.
-            It must not exceed the window of the servers.
+            It must not exceed the window of the nodes.
         max_in_flight: the most requests on one connection that may wait for their replies; further
             requests wait to be sent.
         max_calls: the most calls in progress; a further call raises `TooManyCallsError`.
-        connect_timeout_us: for making a connection, and again for the server's first answer.
-        reply_timeout_us: how long no bytes may move on a connection, in either direction, while a
-            reply is due. Then the Clerk tries another server. It is longer than the 3 s after which
-            a server itself gives up on a request, so that the server's answer still arrives.
+        connect_timeout_us: the timeout for connecting, and again for the node's first answer.
+        reply_timeout_us: how long a connection may be silent in both directions while a
+            reply is due. Then the Clerk tries another node. It is longer than the 3 s after which
+            a node itself times a request out, so that the node's answer still arrives.
         rested_timeout_us: replaces `reply_timeout_us` on a connection that was idle for at least
             this long, until bytes move again. A firewall may have dropped it in the meantime.
-        attempt_delay_us: how long to wait for a server's answer before trying the next one as well.
-        leader_delay_us: how long to wait for the leader's answer before using another server, which
+        attempt_delay_us: how long to wait for a node's answer before trying the next one as well.
+        leader_delay_us: how long to wait for the leader's answer before using another node, which
             has to forward each request to the leader.
         backoff_min_us: the longest pause after a first failure; it doubles with each further one.
         backoff_max_us: the longest pause of all. Each pause is drawn at random from the upper half
             of its range.
-        leader_check_us: how often to ask which server leads and which servers there are, while
+        leader_check_us: how often to ask which node leads and which nodes there are, while
             calls are made.
-        learns_servers: whether to replace the given addresses by the list that the servers give.
+        learns_servers: whether to replace the given addresses by the list that the nodes give.
             If False, the Clerk uses only the given addresses and that of the leader.
     """
 

@@ -19,7 +19,7 @@ _BAD_LOGIN = (
 
 @dataclass(frozen=True, slots=True)
 class Urls:
-    """The servers of a cluster. TLS or a login in one address holds for all of them."""
+    """The nodes of a cluster. TLS or a login in one address applies to all of them."""
 
     servers: tuple[str, ...]
     has_tls: bool
@@ -28,7 +28,7 @@ class Urls:
 
 
 def parse_urls(servers: str | Iterable[str]) -> Urls:
-    """Takes what `parse_servers` takes, and raises its errors."""
+    """Parses addresses like `parse_servers`, but also accepts URLs with TLS or a login."""
     texts = address_texts(servers)
     addresses, logins, has_tls = [], set(), False
     for position, text in enumerate(texts):

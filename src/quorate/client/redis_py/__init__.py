@@ -5,12 +5,12 @@ redis-py's own code. Such a connection has no socket. It executes a call complet
 sends it, over a *link*, which is an ordinary connection of redis-py to some node.
 """
 
-_NEEDED = "quorate.Redis needs redis-py 5 or later: pip install 'quorate[redis]'"
+_INSTALL_HINT = "quorate.Redis needs redis-py 5 or later: pip install 'quorate[redis]'"
 
 try:
     import redis
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(_NEEDED, name="redis") from error
+    raise ModuleNotFoundError(_INSTALL_HINT, name="redis") from error
 
 if int(redis.__version__.partition(".")[0]) < 5:
-    raise ImportError(f"{_NEEDED}; this is {redis.__version__}")
+    raise ImportError(f"{_INSTALL_HINT}; this is {redis.__version__}")

@@ -15,7 +15,7 @@ from quorate.wire.resp_client import encode_command
 
 class AsyncOnceConnection(OnceConnection):
     async def connect(self) -> None:
-        """Drops the replies that the last user has not read. A call makes the link."""
+        """Drops the replies that the last user has not read. The next call connects."""
         self._replies.clear()
 
     async def disconnect(self, *_: Any, **__: Any) -> None:

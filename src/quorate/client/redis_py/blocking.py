@@ -14,7 +14,7 @@ from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, adopt, split_url
 
 class BlockingOnceConnection(OnceConnection):
     def connect(self) -> None:
-        """Drops the replies that the last user has not read. A call makes the link."""
+        """Drops the replies that the last user has not read. The next call connects."""
         self._replies.clear()
 
     def disconnect(self, *_: Any, **__: Any) -> None:
@@ -90,10 +90,10 @@ class Redis(redis.Redis):
     """`redis.Redis` for a Quorate cluster: each call takes effect once, whichever node fails.
 
     Args:
-        arguments: those of redis-py. `host` may be a list, as in `"db1:7001,db2:7001"`.
-        retry_timeout: for how many seconds a call tries while no node serves it; None for ever.
+        arguments: as in redis-py. `host` may be a list, as in `"db1:7001,db2:7001"`.
+        retry_timeout: how many seconds a call keeps trying while no node serves; None for no limit.
             Then it raises `NotExecutedError` or `OutcomeUnknownError`.
-        options: those of redis-py. The options on retries have no effect.
+        options: as in redis-py, whose retry options have no effect here.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What the blocking and the asynchronous connection have in common: all that does not wait."""
+"""What the blocking and the asynchronous connection have in common: everything but the I/O."""
 
 import os
 import random
@@ -18,11 +18,11 @@ from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 
 SOCKET_TIMEOUT_S = 5.0
-"""In place of None, with which a call would wait for a frozen node for ever."""
+"""Replaces a `socket_timeout` of None, with which a call would wait for a frozen node forever."""
 PROBE_TIMEOUT_S = 1.0
-"""How long a silent node has to say, on another link, that long commands keep it busy."""
+"""The time in which a silent node must confirm, on a second link, that it is only busy."""
 
-_OF_LINKS: dict[str, Any] = {
+_LINK_OPTIONS: dict[str, Any] = {
     "decode_responses": False,
     "health_check_interval": 0,
     "retry": None,
@@ -31,7 +31,7 @@ _OF_LINKS: dict[str, Any] = {
 
 
 class _NoRetry:
-    """Keeps redis-py from sending a call again, and from making a `WatchError` of its error."""
+    """Keeps redis-py from sending a call again, and from turning errors into `WatchError`."""
 
     def call_with_retry(self, do: Callable[[], Any], *_: Any, **__: Any) -> Any:
         return do()
@@ -54,7 +54,7 @@ class OnceConnection:
     ) -> None:
         self._unconnected = link_class(**options)
         self._link_class = link_class
-        self._options = options | _OF_LINKS
+        self._options = options | _LINK_OPTIONS
         self._options["socket_timeout"] = options.get("socket_timeout") or SOCKET_TIMEOUT_S
         self._options.pop("retry_on_error", None)
         # Parsers other than hiredis take `LOADING` from a script for a failure of the link.
@@ -86,7 +86,7 @@ class OnceConnection:
         return self.pack_commands([arguments])
 
     def pack_commands(self, commands: Iterable[Sequence[Any]]) -> list[Words]:
-        """Returns the words of each command, for `send_packed_command`."""
+        """Returns the arguments of each command, for `send_packed_command`."""
         encode = self._unconnected.encoder.encode
         return [
             ((name.encode() if isinstance(name, str) else name).split() or [b""])

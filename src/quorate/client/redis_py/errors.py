@@ -40,7 +40,7 @@ def for_redis_py(error: errors.ClerkError) -> Exception:
 
 
 def is_refusal(error: Exception) -> bool:
-    """Whether a link has failed for its login, a certificate or a setting."""
+    """Whether a link has failed because of its login, a certificate or a setting."""
     return isinstance(error, redis.AuthenticationError | redis.ResponseError) or (
         getattr(error.__context__, "reason", None)
         in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")

@@ -52,7 +52,7 @@ def split_url(url: str) -> tuple[str, dict[str, Any]]:
 
 
 def cluster_of(options: dict[str, Any]) -> KnownCluster:
-    """Returns what this process knows of the cluster with these options of a connection."""
+    """Returns this process's shared state of the cluster that these connection options name."""
     hosts, port = options.get("host"), options.get("port", 6379)
     texts = address_texts("localhost" if hosts is None else hosts)
     return _known_cluster(parse_servers([_with_port(host, port) for host in texts]))

@@ -12,14 +12,14 @@ from quorate.wire.resp_client import ReceivedReply, encode_command
 
 class LoadListener(Protocol):
     def replies_arrived(self, connection: "LoadConnection", replies: list[ReceivedReply]) -> None:
-        """Takes the replies to the first requests in `connection.waiting`, and removes those."""
+        """Handles the replies to the first requests in `connection.waiting`, and removes them."""
 
     def connection_lost(self, connection: "LoadConnection") -> None:
-        """Learns that the requests in `connection.waiting` will get no reply."""
+        """Handles a lost connection: the requests in `connection.waiting` will get no reply."""
 
 
 class LoadConnection:
-    """A connection to one server.
+    """A connection to one node.
 
     Attributes:
         server: `HOST:PORT`.
@@ -39,7 +39,7 @@ class LoadConnection:
         """Connects and logs in, so that neither counts as the latency of a request.
 
         Raises:
-            NoAnswerError: the server cannot be reached, or refuses the connection.
+            NoAnswerError: the node cannot be reached, or refuses the connection.
         """
         server = self.server
         try:

@@ -1,4 +1,4 @@
-"""A blocking connection to a Redis or a node."""
+"""A blocking connection to a Redis server or a node."""
 
 from typing import Any
 
@@ -32,7 +32,7 @@ def reason_of(error: OSError) -> str:
 
 
 class ImportConnection(BlockingConnection):
-    """Connects and logs in. All methods raise `OSError`, and then the connection is of no use.
+    """Connects and logs in. All methods raise `OSError`, which leaves the connection unusable.
 
     An error reply is a `ReplyError`, as the core of `quorate.Redis` expects it.
 

@@ -1,4 +1,4 @@
-"""The calls of the Clerks and their transactions on collections, each defined once.
+"""The methods on collections, defined once for both Clerks and their transactions.
 
 A *handle* names a key. Its methods only build operations. Its *mode* executes them: at once, in a
 coroutine, or as a part of a transaction. The decorators in `methods` join the two, and tell a type

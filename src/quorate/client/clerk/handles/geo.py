@@ -1,9 +1,9 @@
-"""The calls on places on the earth."""
+"""The methods on a geo index."""
 
 from typing import NamedTuple
 
 from quorate.client.clerk.handles.handle import Handle
-from quorate.client.clerk.handles.methods import Read, Write
+from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import encode, encode_all, encode_count, encode_float
 from quorate.client.core.clerk.operations import Operation
@@ -37,40 +37,40 @@ class Nearby(NamedTuple):
 
 
 class PlacesHandle(Handle[Mode_co]):
-    """Members with positions, which are exact to about a metre. It is stored as a sorted set."""
+    """Members with positions, accurate to about a metre, stored as a sorted set."""
 
     _type_name = b"zset"
 
-    @Write
+    @WriteMethod
     def put(self, member: bytes | str, *, longitude: float, latitude: float) -> Operation[bool]:
         """Sets the position of a member; returns whether the member is new."""
         return self._command(
             is_positive, b"GEOADD", *_degrees(longitude, latitude), encode("member", member)
         )
 
-    @Write
+    @WriteMethod
     def remove(self, *members: bytes | str) -> Operation[int]:
         """Removes members; returns how many of them existed."""
         return self._command(integer, b"ZREM", *encode_all("member", members))
 
-    @Read
+    @ReadMethod
     def length(self) -> Operation[int]:
         """Returns the number of members."""
         return self._command(integer, b"ZCARD")
 
-    @Read
+    @ReadMethod
     def position(self, member: bytes | str) -> Operation[Coordinates | None]:
         """Returns the position of a member, or None."""
         return self._command(single(optional(_position)), b"GEOPOS", encode("member", member))
 
-    @Read
+    @ReadMethod
     def distance_m(self, member: bytes | str, other: bytes | str) -> Operation[float | None]:
         """Returns the metres between two members; None if one is missing."""
         return self._command(
             optional(double), b"GEODIST", encode("member", member), encode("other", other)
         )
 
-    @Read
+    @ReadMethod
     def near(
         self, *, longitude: float, latitude: float, radius_m: float, limit: int | None = None
     ) -> Operation[list[Nearby]]:
@@ -78,7 +78,7 @@ class PlacesHandle(Handle[Mode_co]):
         centre = (b"FROMLONLAT", *_degrees(longitude, latitude))
         return self._command(each(_nearby), b"GEOSEARCH", *centre, *_search(radius_m, limit))
 
-    @Read
+    @ReadMethod
     def near_member(
         self, member: bytes | str, *, radius_m: float, limit: int | None = None
     ) -> Operation[list[Nearby]]:

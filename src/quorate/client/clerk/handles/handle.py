@@ -12,7 +12,7 @@ Result = TypeVar("Result")
 Value = TypeVar("Value")
 
 ByName: TypeAlias = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes | str, Value]
-"""A `dict[str, ...]` is no `Mapping[bytes | str, ...]` for a type checker."""
+"""A `dict[str, ...]` is not a `Mapping[bytes | str, ...]` for a type checker."""
 
 
 class Handle(Generic[Mode_co]):
@@ -21,7 +21,7 @@ class Handle(Generic[Mode_co]):
     A missing key counts as an empty collection.
 
     Attributes:
-        key: of the collection.
+        key: the collection's key.
         mode: executes the operations.
     """
 
@@ -41,6 +41,6 @@ class Handle(Generic[Mode_co]):
         *arguments: bytes,
         others: Sequence[bytes | str] = (),
     ) -> Operation[Result]:
-        """Returns `name key others... arguments...` as a read; `Write` makes it a write."""
+        """Returns `name key others... arguments...` as a read; `WriteMethod` makes it a write."""
         keys = (self.key, *[encode("key", other) for other in others])
         return Operation((name, *keys, *arguments), False, convert, keys, self._type_name)

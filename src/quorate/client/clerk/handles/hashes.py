@@ -1,7 +1,7 @@
-"""The calls on a hash."""
+"""The methods on a hash."""
 
 from quorate.client.clerk.handles.handle import ByName, Handle
-from quorate.client.clerk.handles.methods import Read, Scan, Write
+from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import (
     encode,
@@ -29,17 +29,17 @@ class HashHandle(Handle[Mode_co]):
 
     _type_name = b"hash"
 
-    @Write
+    @WriteMethod
     def put(self, field: bytes | str, value: bytes | str) -> Operation[bool]:
         """Sets a field, which then does not expire; returns whether it is new."""
         return self._command(is_positive, b"HSET", encode("field", field), encode("value", value))
 
-    @Write
+    @WriteMethod
     def put_if_missing(self, field: bytes | str, value: bytes | str) -> Operation[bool]:
         """Sets a field unless it exists; returns whether it was set."""
         return self._command(is_positive, b"HSETNX", encode("field", field), encode("value", value))
 
-    @Write
+    @WriteMethod
     def update(self, values: ByName[bytes | str]) -> Operation[int]:
         """Sets several fields, like `put`; returns the number of new ones."""
         arguments = []
@@ -47,26 +47,26 @@ class HashHandle(Handle[Mode_co]):
             arguments += [field, encode("value", value)]
         return self._command(integer, b"HSET", *arguments)
 
-    @Write
+    @WriteMethod
     def increment(self, field: bytes | str, by: int = 1) -> Operation[int]:
-        """Adds `by` to the integer in a field, which begins with 0; returns the sum."""
+        """Adds `by` to the integer in a field, which starts at 0; returns the sum."""
         return self._command(integer, b"HINCRBY", encode("field", field), encode_integer("by", by))
 
-    @Write
+    @WriteMethod
     def increment_float(self, field: bytes | str, by: float) -> Operation[float]:
         """Like `increment`, for floating-point numbers."""
         return self._command(
             double, b"HINCRBYFLOAT", encode("field", field), encode_float("by", by)
         )
 
-    @Write
+    @WriteMethod
     def remove(self, *fields: bytes | str) -> Operation[int]:
         """Removes fields; returns how many of them existed."""
         return self._command(integer, b"HDEL", *encode_all("field", fields))
 
-    @Write
+    @WriteMethod
     def expire(self, field: bytes | str, ttl: float | None) -> Operation[bool]:
-        """Lets a field expire after `ttl` seconds; returns whether it exists.
+        """Makes a field expire after `ttl` seconds; returns whether it exists.
 
         With None, the field does not expire any more, and the result is whether it would have.
         """
@@ -74,42 +74,42 @@ class HashHandle(Handle[Mode_co]):
             return self._command(single(is_positive), b"HPERSIST", *_one_field(field))
         return self._command(single(is_positive), b"HPEXPIRE", encode_ttl(ttl), *_one_field(field))
 
-    @Read
+    @ReadMethod
     def time_to_live(self, field: bytes | str) -> Operation[float | None]:
         """Returns in how many seconds a field expires: None for never, 0.0 if it is missing."""
         return self._command(single(seconds_left), b"HPTTL", *_one_field(field))
 
-    @Read
+    @ReadMethod
     def get(self, field: bytes | str) -> Operation[bytes | None]:
         """Returns the value of a field, or None."""
         return self._command(value_or_none, b"HGET", encode("field", field))
 
-    @Read
+    @ReadMethod
     def get_many(self, *fields: bytes | str) -> Operation[list[bytes | None]]:
         """Returns the value of each field, or None in its place."""
         return self._command(each(value_or_none), b"HMGET", *encode_all("field", fields))
 
-    @Read
+    @ReadMethod
     def get_all(self) -> Operation[dict[bytes, bytes]]:
         """Returns all fields with their values."""
         return self._command(lambda reply: dict(pairs(reply)), b"HGETALL")
 
-    @Read
+    @ReadMethod
     def fields(self) -> Operation[list[bytes]]:
         """Returns the names of all fields."""
         return self._command(strings, b"HKEYS")
 
-    @Read
+    @ReadMethod
     def contains(self, field: bytes | str) -> Operation[bool]:
         """Returns whether a field exists."""
         return self._command(is_positive, b"HEXISTS", encode("field", field))
 
-    @Read
+    @ReadMethod
     def length(self) -> Operation[int]:
         """Returns the number of fields."""
         return self._command(integer, b"HLEN")
 
-    @Scan
+    @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[tuple[bytes, bytes]]]:
         """Yields each field that begins with `prefix` with its value, in no particular order."""
         return in_steps(self._command(pairs, b"HSCAN"), prefix)

@@ -1,7 +1,7 @@
-"""The calls on a count of distinct values."""
+"""The methods on a HyperLogLog, which counts distinct values."""
 
 from quorate.client.clerk.handles.handle import Handle
-from quorate.client.clerk.handles.methods import Read, Write
+from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import encode_all
 from quorate.client.core.clerk.operations import Operation
@@ -13,17 +13,17 @@ class DistinctHandle(Handle[Mode_co]):
 
     _type_name = b"string"
 
-    @Write
+    @WriteMethod
     def add(self, *values: bytes | str) -> Operation[bool]:
         """Counts values; returns whether the estimate may have changed."""
         return self._command(is_positive, b"PFADD", *encode_all("value", values))
 
-    @Write
+    @WriteMethod
     def merge(self, *keys: bytes | str) -> Operation[None]:
         """Adds all values that were counted in `keys`."""
         return self._command(check_ok, b"PFMERGE", others=keys)
 
-    @Read
+    @ReadMethod
     def estimate(self, *keys: bytes | str) -> Operation[int]:
         """Returns about how many distinct values were counted, here and in `keys` together."""
         return self._command(integer, b"PFCOUNT", others=keys)

@@ -1,7 +1,7 @@
-"""The calls on a list."""
+"""The methods on a list."""
 
 from quorate.client.clerk.handles.handle import Handle
-from quorate.client.clerk.handles.methods import Read, Write
+from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import (
     encode,
@@ -27,34 +27,34 @@ class ListHandle(Handle[Mode_co]):
 
     _type_name = b"list"
 
-    @Write
+    @WriteMethod
     def push_back(self, *values: bytes | str) -> Operation[int]:
         """Adds values at the end; returns the new length."""
         return self._command(integer, b"RPUSH", *encode_all("value", values))
 
-    @Write
+    @WriteMethod
     def push_front(self, *values: bytes | str) -> Operation[int]:
-        """Adds values at the front, where they stand in this order; returns the new length."""
+        """Adds values at the front, keeping their order; returns the new length."""
         return self._command(integer, b"LPUSH", *encode_all("value", reversed(values)))
 
-    @Write
+    @WriteMethod
     def pop_front(self) -> Operation[bytes | None]:
         """Removes and returns the first value; None if the list is empty."""
         return self._command(value_or_none, b"LPOP")
 
-    @Write
+    @WriteMethod
     def pop_back(self) -> Operation[bytes | None]:
         """Removes and returns the last value; None if the list is empty."""
         return self._command(value_or_none, b"RPOP")
 
-    @Write
+    @WriteMethod
     def pop_many(self, count: int, *, from_back: bool = False) -> Operation[list[bytes]]:
         """Removes up to `count` values from the front; returns them in the order of removal."""
         return self._command(
             _popped, b"RPOP" if from_back else b"LPOP", encode_count("count", count)
         )
 
-    @Write
+    @WriteMethod
     def move_to(
         self, key: bytes | str, *, from_back: bool = False, to_front: bool = False
     ) -> Operation[bytes | None]:
@@ -62,58 +62,58 @@ class ListHandle(Handle[Mode_co]):
         ends = (b"RIGHT" if from_back else b"LEFT", b"LEFT" if to_front else b"RIGHT")
         return self._command(value_or_none, b"LMOVE", *ends, others=[key])
 
-    @Write
+    @WriteMethod
     def put(self, position: int, value: bytes | str) -> Operation[None]:
         """Replaces a value; raises `CommandError` if the list has no such position."""
         return self._command(
             check_ok, b"LSET", encode_integer("position", position), encode("value", value)
         )
 
-    @Write
+    @WriteMethod
     def insert_before(self, existing: bytes | str, value: bytes | str) -> Operation[bool]:
         """Inserts `value` before the first `existing`; returns whether there is one."""
         return self._command(
             is_positive, b"LINSERT", b"BEFORE", encode("existing", existing), encode("value", value)
         )
 
-    @Write
+    @WriteMethod
     def insert_after(self, existing: bytes | str, value: bytes | str) -> Operation[bool]:
         """Inserts `value` after the first `existing`; returns whether there is one."""
         return self._command(
             is_positive, b"LINSERT", b"AFTER", encode("existing", existing), encode("value", value)
         )
 
-    @Write
+    @WriteMethod
     def remove(self, value: bytes | str) -> Operation[bool]:
         """Removes the first occurrence of `value`; returns whether there was one."""
         return self._command(is_positive, b"LREM", b"1", encode("value", value))
 
-    @Write
+    @WriteMethod
     def remove_all(self, value: bytes | str) -> Operation[int]:
         """Removes all occurrences of `value`; returns their number."""
         return self._command(integer, b"LREM", b"0", encode("value", value))
 
-    @Write
+    @WriteMethod
     def keep(self, start: int, stop: int | None = None) -> Operation[None]:
         """Removes all values outside `[start:stop]`."""
         return self._command(check_ok, b"LTRIM", *encode_slice(start, stop))
 
-    @Read
+    @ReadMethod
     def get(self, position: int) -> Operation[bytes | None]:
         """Returns the value at `position`, or None."""
         return self._command(value_or_none, b"LINDEX", encode_integer("position", position))
 
-    @Read
+    @ReadMethod
     def slice(self, start: int = 0, stop: int | None = None) -> Operation[list[bytes]]:
         """Returns the values `[start:stop]`; by default all."""
         return self._command(strings, b"LRANGE", *encode_slice(start, stop))
 
-    @Read
+    @ReadMethod
     def find(self, value: bytes | str) -> Operation[int | None]:
         """Returns the first position of `value`, or None."""
         return self._command(optional(integer), b"LPOS", encode("value", value))
 
-    @Read
+    @ReadMethod
     def length(self) -> Operation[int]:
         """Returns the number of values."""
         return self._command(integer, b"LLEN")

@@ -43,7 +43,7 @@ class _Method(Generic[Arguments, Result]):
         raise NotImplementedError
 
 
-class Read(_Method[Arguments, Result]):
+class ReadMethod(_Method[Arguments, Result]):
     """A method that changes nothing."""
 
     @overload
@@ -61,7 +61,7 @@ class Read(_Method[Arguments, Result]):
         return mode.read(operation)
 
 
-class Write(_Method[Arguments, Result]):
+class WriteMethod(_Method[Arguments, Result]):
     """A method that is executed at most once."""
 
     @overload
@@ -81,7 +81,7 @@ class Write(_Method[Arguments, Result]):
         return mode.write(msgspec.structs.replace(operation, is_write=True))
 
 
-class Scan(_Method[Arguments, ScanStep[Result]]):
+class ScanMethod(_Method[Arguments, ScanStep[Result]]):
     """A method that yields the items of several reads."""
 
     @overload

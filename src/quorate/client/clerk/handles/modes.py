@@ -11,13 +11,13 @@ Result = TypeVar("Result")
 
 
 class Execute(Protocol):
-    """Executes an operation through a `Clerk`, within a time that is already chosen."""
+    """Executes an operation through a `Clerk`, with a timeout that is already set."""
 
     def __call__(self, operation: Operation[Result], /) -> Result: ...
 
 
 class AsyncExecute(Protocol):
-    """Executes an operation through an `AsyncClerk`, within a time that is already chosen."""
+    """Executes an operation through an `AsyncClerk`, with a timeout that is already set."""
 
     def __call__(self, operation: Operation[Result], /) -> Awaitable[Result]: ...
 

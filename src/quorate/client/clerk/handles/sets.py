@@ -1,7 +1,7 @@
-"""The calls on a set."""
+"""The methods on a set."""
 
 from quorate.client.clerk.handles.handle import Handle
-from quorate.client.clerk.handles.methods import Read, Scan, Write
+from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import encode, encode_all, encode_count
 from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
@@ -14,67 +14,67 @@ class SetHandle(Handle[Mode_co]):
 
     _type_name = b"set"
 
-    @Write
+    @WriteMethod
     def add(self, *members: bytes | str) -> Operation[int]:
         """Adds members; returns the number of new ones."""
         return self._command(integer, b"SADD", *encode_all("member", members))
 
-    @Write
+    @WriteMethod
     def pop(self) -> Operation[bytes | None]:
         """Removes and returns a random member; None if the set is empty."""
         return self._command(value_or_none, b"SPOP")
 
-    @Write
+    @WriteMethod
     def pop_many(self, count: int) -> Operation[set[bytes]]:
         """Removes and returns up to `count` random members."""
         return self._command(_members, b"SPOP", encode_count("count", count))
 
-    @Write
+    @WriteMethod
     def move_to(self, key: bytes | str, member: bytes | str) -> Operation[bool]:
         """Moves a member to the set `key`; returns whether this set had it."""
         return self._command(is_positive, b"SMOVE", encode("member", member), others=[key])
 
-    @Write
+    @WriteMethod
     def remove(self, *members: bytes | str) -> Operation[int]:
         """Removes members; returns how many of them existed."""
         return self._command(integer, b"SREM", *encode_all("member", members))
 
-    @Read
+    @ReadMethod
     def length(self) -> Operation[int]:
         """Returns the number of members."""
         return self._command(integer, b"SCARD")
 
-    @Read
+    @ReadMethod
     def contains(self, member: bytes | str) -> Operation[bool]:
         """Returns whether the set has this member."""
         return self._command(is_positive, b"SISMEMBER", encode("member", member))
 
-    @Read
+    @ReadMethod
     def members(self) -> Operation[set[bytes]]:
         """Returns all members."""
         return self._command(_members, b"SMEMBERS")
 
-    @Read
+    @ReadMethod
     def sample(self, count: int) -> Operation[set[bytes]]:
         """Returns up to `count` random members."""
         return self._command(_members, b"SRANDMEMBER", encode_count("count", count))
 
-    @Read
+    @ReadMethod
     def union(self, *keys: bytes | str) -> Operation[set[bytes]]:
         """Returns the members of this set and of the sets `keys`."""
         return self._command(_members, b"SUNION", others=keys)
 
-    @Read
+    @ReadMethod
     def intersection(self, *keys: bytes | str) -> Operation[set[bytes]]:
         """Returns the members that are also in each of the sets `keys`."""
         return self._command(_members, b"SINTER", others=keys)
 
-    @Read
+    @ReadMethod
     def difference(self, *keys: bytes | str) -> Operation[set[bytes]]:
         """Returns the members that are in none of the sets `keys`."""
         return self._command(_members, b"SDIFF", others=keys)
 
-    @Scan
+    @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[bytes]]:
         """Yields the members that begin with `prefix`, in no particular order."""
         return in_steps(self._command(strings, b"SSCAN"), prefix)

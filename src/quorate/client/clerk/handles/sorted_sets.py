@@ -1,10 +1,10 @@
-"""The calls on a sorted set."""
+"""The methods on a sorted set."""
 
 import math
 from typing import Literal, NamedTuple
 
 from quorate.client.clerk.handles.handle import ByName, Handle
-from quorate.client.clerk.handles.methods import Read, Scan, Write
+from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import (
     encode,
@@ -39,77 +39,77 @@ class SortedSetHandle(Handle[Mode_co]):
 
     _type_name = b"zset"
 
-    @Write
+    @WriteMethod
     def put(
         self, member: bytes | str, score: float, *, only_if: Condition | None = None
     ) -> Operation[bool]:
-        """Sets the score of a member; returns whether that has added or changed it.
+        """Sets the score of a member; returns whether the member was added or changed.
 
-        `only_if` is about the member ("missing", "exists") or the new score ("higher", "lower").
-        The last two also add a missing member.
+        `only_if` is a condition on the member ("missing", "exists") or on the new score
+        ("higher", "lower"). The last two also add a missing member.
         """
         return self._command(is_positive, b"ZADD", *_scores({member: score}, only_if))
 
-    @Write
+    @WriteMethod
     def update(self, scores: ByName[float], *, only_if: Condition | None = None) -> Operation[int]:
         """Sets several scores, like `put`; returns how many were added or changed."""
         return self._command(integer, b"ZADD", *_scores(scores, only_if))
 
-    @Write
+    @WriteMethod
     def increment(self, member: bytes | str, by: float = 1) -> Operation[float]:
-        """Adds `by` to a score, which begins with 0; returns the sum."""
+        """Adds `by` to a score, which starts at 0; returns the sum."""
         return self._command(double, b"ZINCRBY", encode_float("by", by), encode("member", member))
 
-    @Write
+    @WriteMethod
     def pop_lowest(self) -> Operation[Scored | None]:
         """Removes and returns the first member; None if the set is empty."""
         return self._command(_first, b"ZPOPMIN")
 
-    @Write
+    @WriteMethod
     def pop_highest(self) -> Operation[Scored | None]:
         """Removes and returns the last member; None if the set is empty."""
         return self._command(_first, b"ZPOPMAX")
 
-    @Write
+    @WriteMethod
     def pop_many(self, count: int, *, reverse: bool = False) -> Operation[list[Scored]]:
         """Removes and returns up to `count` members: the lowest, or with `reverse` the highest."""
         return self._command(
             _scored, b"ZPOPMAX" if reverse else b"ZPOPMIN", encode_count("count", count)
         )
 
-    @Write
+    @WriteMethod
     def remove_slice(self, start: int, stop: int | None = None) -> Operation[int]:
         """Removes the members with the ranks `[start:stop]`; returns their number."""
         return self._command(integer, b"ZREMRANGEBYRANK", *encode_slice(start, stop))
 
-    @Write
+    @WriteMethod
     def remove_between(self, low: float, high: float) -> Operation[int]:
         """Removes the members with `low <= score <= high`; returns their number."""
         return self._command(integer, b"ZREMRANGEBYSCORE", *_bounds(low, high))
 
-    @Write
+    @WriteMethod
     def remove(self, *members: bytes | str) -> Operation[int]:
         """Removes members; returns how many of them existed."""
         return self._command(integer, b"ZREM", *encode_all("member", members))
 
-    @Read
+    @ReadMethod
     def length(self) -> Operation[int]:
         """Returns the number of members."""
         return self._command(integer, b"ZCARD")
 
-    @Read
+    @ReadMethod
     def score(self, member: bytes | str) -> Operation[float | None]:
         """Returns the score of a member, or None."""
         return self._command(optional(double), b"ZSCORE", encode("member", member))
 
-    @Read
+    @ReadMethod
     def rank(self, member: bytes | str, *, reverse: bool = False) -> Operation[int | None]:
         """Returns the position of a member from 0, or None; `reverse` counts from the highest."""
         return self._command(
             optional(integer), b"ZREVRANK" if reverse else b"ZRANK", encode("member", member)
         )
 
-    @Read
+    @ReadMethod
     def slice(
         self, start: int = 0, stop: int | None = None, *, reverse: bool = False
     ) -> Operation[list[Scored]]:
@@ -117,7 +117,7 @@ class SortedSetHandle(Handle[Mode_co]):
         order = [b"REV"] if reverse else []
         return self._command(_scored, b"ZRANGE", *encode_slice(start, stop), *order, b"WITHSCORES")
 
-    @Read
+    @ReadMethod
     def between(
         self,
         low: float = -math.inf,
@@ -134,12 +134,12 @@ class SortedSetHandle(Handle[Mode_co]):
         page = (b"LIMIT", encode_count("skip", skip), most)
         return self._command(_scored, b"ZRANGE", *bounds, b"BYSCORE", *page, b"WITHSCORES")
 
-    @Read
+    @ReadMethod
     def count_between(self, low: float, high: float) -> Operation[int]:
         """Returns the number of members with `low <= score <= high`."""
         return self._command(integer, b"ZCOUNT", *_bounds(low, high))
 
-    @Scan
+    @ScanMethod
     def scan(self, prefix: bytes | str = b"") -> Operation[ScanStep[Scored]]:
         """Yields the members that begin with `prefix`, in no particular order."""
         return in_steps(self._command(_scored, b"ZSCAN"), prefix)

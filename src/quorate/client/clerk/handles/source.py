@@ -12,34 +12,34 @@ from quorate.client.clerk.handles.sorted_sets import SortedSetHandle
 
 
 class HandleSource(Generic[Mode_co]):
-    """Makes handles, which sends nothing to the nodes."""
+    """Makes handles. Making one sends nothing to the nodes."""
 
     def list(self, key: bytes | str, *, timeout: float | None = None) -> ListHandle[Mode_co]:
-        """Returns a handle of the list in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the list in `key`; `timeout` applies to each call."""
         return ListHandle(key, self._mode(timeout))
 
     def hash(self, key: bytes | str, *, timeout: float | None = None) -> HashHandle[Mode_co]:
-        """Returns a handle of the hash in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the hash in `key`; `timeout` applies to each call."""
         return HashHandle(key, self._mode(timeout))
 
     def set(self, key: bytes | str, *, timeout: float | None = None) -> SetHandle[Mode_co]:
-        """Returns a handle of the set in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the set in `key`; `timeout` applies to each call."""
         return SetHandle(key, self._mode(timeout))
 
     def sorted_set(
         self, key: bytes | str, *, timeout: float | None = None
     ) -> SortedSetHandle[Mode_co]:
-        """Returns a handle of the sorted set in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the sorted set in `key`; `timeout` applies to each call."""
         return SortedSetHandle(key, self._mode(timeout))
 
     def places(self, key: bytes | str, *, timeout: float | None = None) -> PlacesHandle[Mode_co]:
-        """Returns a handle of the geo index in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the geo index in `key`; `timeout` applies to each call."""
         return PlacesHandle(key, self._mode(timeout))
 
     def distinct(
         self, key: bytes | str, *, timeout: float | None = None
     ) -> DistinctHandle[Mode_co]:
-        """Returns a handle of the HyperLogLog in `key`; `timeout` is for each of its calls."""
+        """Returns a handle of the HyperLogLog in `key`; `timeout` applies to each call."""
         return DistinctHandle(key, self._mode(timeout))
 
     def _mode(self, timeout: float | None) -> Mode_co:

@@ -1,7 +1,7 @@
 """Checks the arguments of a Clerk's methods, and converts them to the bytes that are sent.
 
-They are checked for their type, but not for their size, because each server has limits of its own.
-The exception is an argument that is too large for any server.
+They are checked for their type, but not for their size, because each node has limits of its own.
+The exception is an argument that is too large for any node.
 """
 
 import math
@@ -12,19 +12,19 @@ from quorate.wire.resp_limits import LargeRequestLimits
 
 _MAX_ARGUMENT_BYTES = LargeRequestLimits().max_argument_bytes
 MAX_TTL_S = 10**10
-"""About 300 years. Servers accept more, but no number that exceeds 64 bits in milliseconds."""
+"""About 300 years. Nodes accept more, but no number that exceeds 64 bits in milliseconds."""
 
 
 def encode(name: str, text: bytes | str) -> bytes:
     """Returns a key, a value or the like as bytes.
 
     Args:
-        name: of the parameter, for errors.
+        name: the parameter's name, for error messages.
         text: the argument.
 
     Raises:
         TypeError: it is neither bytes nor str.
-        CommandError: it is too large for any server.
+        CommandError: it is too large for any node.
     """
     if not isinstance(text, bytes | str):
         kind = type(text).__name__
@@ -36,7 +36,7 @@ def encode(name: str, text: bytes | str) -> bytes:
 
 
 def too_large(name: str, limit: int) -> CommandError:
-    """Returns the error for something that is not sent, because no server would read it."""
+    """Returns the error for something that is not sent, because no node would read it."""
     return CommandError(f"ERR {name} exceeds what servers read ({limit} bytes): not executed")
 
 
@@ -52,14 +52,11 @@ def encode_integer(name: str, number: int) -> bytes:
 
 
 def encode_ttl(ttl: float) -> bytes:
-    """Returns a time to live in milliseconds, at least 1.
-
-    Args:
-        ttl: seconds.
+    """Converts a time to live from seconds to milliseconds, at least 1.
 
     Raises:
         TypeError: it is not a number.
-        ValueError: it is not positive, or too long for the servers.
+        ValueError: it is not positive, or too long for the nodes.
     """
     if isinstance(ttl, bool) or not isinstance(ttl, int | float):
         raise TypeError(f"ttl must be a number of seconds, not {type(ttl).__name__}")
@@ -69,7 +66,7 @@ def encode_ttl(ttl: float) -> bytes:
 
 
 def encode_all(name: str, texts: Iterable[bytes | str]) -> list[bytes]:
-    """Does as `encode` for one or more arguments; raises `ValueError` for none."""
+    """Like `encode`, for one or more arguments; raises `ValueError` for none."""
     encoded = [encode(name, text) for text in texts]
     if not encoded:
         raise ValueError(f"at least one {name} is needed")
@@ -77,7 +74,7 @@ def encode_all(name: str, texts: Iterable[bytes | str]) -> list[bytes]:
 
 
 def encode_count(name: str, count: int) -> bytes:
-    """Does as `encode_integer`; raises `ValueError` for a negative number."""
+    """Like `encode_integer`, but raises `ValueError` for a negative number."""
     encoded = encode_integer(name, count)
     if count < 0:
         raise ValueError(f"{name} must not be negative; got {count}")

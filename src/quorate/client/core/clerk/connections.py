@@ -1,14 +1,14 @@
-"""The connections of a Clerk: when to connect, which server to use, and when to leave it.
+"""The connections of a Clerk: when to connect, which node to use, and when to leave it.
 
-Any server can serve, so the first one that answers does. If it names another server as the leader,
-the Clerk connects to that one too, and gives it a moment to answer first. If the leader answers
-later, it takes over then.
+Any node can serve, so the Clerk uses the first that answers. If it names another node as the
+leader, the Clerk connects to that one too, and waits briefly for it to answer first. If the leader
+answers later, it takes over then.
 
-After a write that timed out at a server, the Clerk asks that server again before any other, because
-it may still be working on the write: a large value takes long on a slow line, and another server
-would have to start over. It leaves a server that no longer knows a leader.
+After a write that timed out at a node, the Clerk asks that node again before any other, because
+it may still be working on the write: a large value takes long on a slow line, and another node
+would have to start over. It leaves a node that no longer knows a leader.
 
-Servers of other clusters are left at their greeting; see `cluster_pin`.
+A connection to a node of another cluster ends after the greeting; see `cluster_pin`.
 
 This module sends and answers the Clerk's own queries, and does not know what other requests mean.
 """
@@ -16,7 +16,7 @@ This module sends and answers the Clerk's own queries, and does not know what ot
 from collections import deque
 from collections.abc import Sequence
 
-from quorate.client.core.clerk.admission import Admission
+from quorate.client.core.clerk.access_failures import AccessFailures
 from quorate.client.core.clerk.link import (
     IDENTITY_QUERIES,
     IDENTITY_QUERY,
@@ -28,7 +28,7 @@ from quorate.client.core.clerk.link import (
     Serving,
     Standby,
 )
-from quorate.client.core.clerk.probes import BUSY_QUERY, PROBED_AT_PERCENT, Probe
+from quorate.client.core.clerk.probes import BUSY_QUERY, PROBED_AT_PERCENT, BusyProbe
 from quorate.client.core.clerk.ready import Connect
 from quorate.client.core.clerk.requests import (
     Arguments,
@@ -37,7 +37,7 @@ from quorate.client.core.clerk.requests import (
     Fence,
     WriteCall,
 )
-from quorate.client.core.clerk.server_choice import Aim, ServerChoice
+from quorate.client.core.clerk.server_choice import Purpose, ServerChoice
 from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
 from quorate.client.core.errors import (
     AccessError,
@@ -55,7 +55,7 @@ from quorate.wire.resp_client import ReceivedReply
 PROGRESS_CHECK_US = 1_000_000
 """While a reply is due, the driver checks this often whether bytes have moved."""
 LOGIN_DELAY_US = 2_500_000
-"""A server may hold a login back this long, after wrong passwords from the same address."""
+"""A node may hold a login back this long, after wrong passwords from the same address."""
 
 _NO_GREETING = (
     "it ended the connection without an answer; if this is a node's address for the other nodes, "
@@ -69,31 +69,31 @@ Unanswered = Sequence[ClerkRequest]
 class ServerConnections:
     """The connections of one Clerk.
 
-    Calls are sent to one server at a time. Other connections are attempts, or wait for the replies
+    Calls are sent to one node at a time. Other connections are attempts, or wait for the replies
     to calls sent earlier.
 
     Args:
-        servers: chooses the next server.
+        servers: chooses the next node.
         settings: timeouts and limits.
         login: the first command of each connection; empty for none.
     """
 
     def __init__(self, servers: ServerChoice, settings: ClerkSettings, login: Arguments) -> None:
         self.last_failure: str | None = None
-        """For people: the last failure since a request succeeded."""
+        """The last failure since a request succeeded, for error messages."""
         self.pin = ClusterPin()
         """The cluster that the Clerk stays with."""
         self._search = ClusterSearch(self.pin, servers.seeds)
-        self._awaits_identity = False  # the cluster has none, and its servers will tell one
+        self._awaits_identity = False  # the cluster has none, and its nodes will report one
         self._has_work = False
         self._servers = servers
         self._settings = settings
         self._login = login
-        self._admission = Admission()
+        self._access_failures = AccessFailures()
         self._current: Serving | None = None
         self._links: dict[int, Serving] = {}  # the current one, and those with replies due
         self._attempts: dict[int, Attempt] = {}
-        self._probes: dict[int, Probe] = {}
+        self._probes: dict[int, BusyProbe] = {}
         self._next_attempt_at = 0  # while there is no current one
         self._last_number = 0
         self._disconnect: list[int] = []
@@ -107,7 +107,7 @@ class ServerConnections:
 
     @property
     def awaited_servers(self) -> list[str]:
-        """The servers that have not answered yet, if none serves."""
+        """The nodes that have not answered yet, if none serves."""
         if self._current is not None:
             return []
         return [a.server for a in self._attempts.values() if not isinstance(a, Standby)]
@@ -124,7 +124,7 @@ class ServerConnections:
             self._attempts[number] = Greeting(
                 number=number,
                 server=attempt.server,
-                aim=attempt.aim,
+                purpose=attempt.purpose,
                 deadline=now + self._settings.connect_timeout_us + login_delay_us,
                 queries=deque(queries),
                 awaits_login=bool(self._login),
@@ -136,10 +136,10 @@ class ServerConnections:
         """Handles a connection that has ended or could not be made.
 
         Args:
-            number: the connection's.
-            now: microseconds.
-            reason: for people; empty if it is not known.
-            is_tls_problem: the reason is that TLS with this server cannot work.
+            number: the connection's number.
+            now: the time in microseconds.
+            reason: the cause, for error messages; empty if it is not known.
+            is_tls_problem: the reason is that TLS with this node cannot work.
 
         Returns:
             The requests that have to be sent again.
@@ -185,7 +185,7 @@ class ServerConnections:
                 self._mark_failed(link, f"it belongs to cluster {answer.cluster} now")
             self._awaits_identity = answer is not None and not answer.cluster.identity
         elif self._learn(request, reply, at=link.server) and link is self._current:
-            if request is SERVERS_QUERY:  # this server is no longer part of the cluster
+            if request is SERVERS_QUERY:  # this node is no longer part of the cluster
                 self.retire(number, now)
             else:
                 self._connect_to_leader(now)
@@ -211,20 +211,20 @@ class ServerConnections:
             return
         query = greeting.queries.popleft()
         if query in IDENTITY_QUERIES:
-            self._cluster_told(greeting, query, reply, now)
+            self._handle_identity(greeting, query, reply, now)
             return
         self._servers.mark_reachable(server)
         if query is SERVERS_QUERY:
             greeting.is_removed = self._learn(query, reply, at=server)
         else:
-            self._leader_told(greeting, reply, now)
+            self._handle_leader(greeting, reply, now)
 
-    def _leader_told(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
-        """Ends a greeting: its server serves, stands by or is left."""
+    def _handle_leader(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
+        """Ends a greeting: its node serves, stands by or is left."""
         server = greeting.server
-        is_cut_off = greeting.aim is Aim.RESUME and _leader_in(reply) is None
+        is_cut_off = greeting.purpose is Purpose.RESUME and _leader_in(reply) is None
         if _leader_in(reply) == server:
-            greeting.aim = Aim.LEADER
+            greeting.purpose = Purpose.LEADER
         if greeting.is_removed or is_cut_off:
             self._drop(greeting)
             self._search.note_failure(server, now)
@@ -236,17 +236,17 @@ class ServerConnections:
                 self._serve(greeting, now)
         elif _leader_in(reply) == server:
             self._serve(greeting, now)
-        else:  # Two servers that name each other must not send the Clerk back and forth.
+        else:  # Two nodes that name each other must not send the Clerk back and forth.
             self._drop(greeting)
             if self._standby is not None:
                 self._servers.return_turn(server)
                 self._serve(self._standby, now)
 
-    def _cluster_told(
+    def _handle_identity(
         self, greeting: Greeting, query: ClusterQuery, reply: ReceivedReply, now: int
     ) -> None:
-        """Ends an attempt unless its server belongs to the Clerk's cluster."""
-        answer, own, moves = parse_identity_reply(reply), self.pin.cluster, self.pin.moves
+        """Ends an attempt unless its node belongs to the Clerk's cluster."""
+        answer, own, generation = parse_identity_reply(reply), self.pin.cluster, self.pin.generation
         objection = None
         if answer is not None:
             objection = self._search.objection(greeting.server, answer, self._servers.known, now)
@@ -266,22 +266,22 @@ class ServerConnections:
             self._attempt_failed(greeting, objection, now)
         elif answer is not None and query is IDENTITY_QUERY:
             self._awaits_identity = not answer.cluster.identity
-        if self.pin.moves != moves:
+        if self.pin.generation != generation:
             self._leave_cluster(but=greeting)
 
     def _leave_cluster(self, *, but: Greeting) -> None:
-        """Lets nothing more go to the predecessor of the Clerk's cluster, or come from there."""
+        """Forgets the nodes of the predecessor cluster, and ends all other attempts."""
         self._servers.forget_cluster()
         for attempt in list(self._attempts.values()):
             if attempt is not but:
                 self._drop(attempt)
 
-    def take_left(self, now: int) -> Unanswered:
-        """Ends the connections that served before `pin.moves` has changed."""
+    def end_predecessor_links(self, now: int) -> Unanswered:
+        """Ends the connections that served before `pin.generation` changed."""
         return [each for link in list(self._links.values()) for each in self._end(link, now)]
 
     def _learn(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
-        """Notes the answer of the server `at`; returns whether to use another server instead."""
+        """Notes the answer of the node `at`; returns whether to use another node instead."""
         if query is LEADER_QUERY:
             return self._servers.learn_leader(_leader_in(reply), at=at)
         as_of, servers = _servers_in(reply)
@@ -297,7 +297,7 @@ class ServerConnections:
         self._servers.request_succeeded()
 
     def request_refused(self, number: int, request: ClerkRequest, refusal: ErrorReply) -> None:
-        """Handles an error reply after which another server should be tried."""
+        """Handles an error reply after which another node should be tried."""
         link = self._links[number]
         self._servers.mark_reachable(link.server)
         may_be_working = refusal.code == "UNKNOWN" and isinstance(request, WriteCall | Fence)
@@ -308,7 +308,7 @@ class ServerConnections:
         self._mark_failed(link, str(refusal))
 
     def take_unread(self, number: int, refusal: ErrorReply) -> Unanswered:
-        """Returns the requests behind one at which the server has stopped reading for good."""
+        """Returns the requests that followed the one after which the node stopped reading."""
         link = self._links[number]
         unread = [request for request in link.in_flight if not isinstance(request, ClusterQuery)]
         link.in_flight.clear()
@@ -322,7 +322,7 @@ class ServerConnections:
             self._next_attempt_at = now
 
     def _mark_failed(self, link: Serving, failure: str) -> None:
-        """Has the next `advance` end the connection; replies until then still count."""
+        """Makes the next `advance` end the connection; replies until then still count."""
         link.is_failed = True
         self._servers.mark_failed()
         self.last_failure = f"{link.server}: {failure}"
@@ -397,7 +397,7 @@ class ServerConnections:
         link.probed_for = link.silent_since
         self._last_number += 1
         requests = [self._login, BUSY_QUERY] if self._login else [BUSY_QUERY]
-        self._probes[self._last_number] = Probe(link, requests)
+        self._probes[self._last_number] = BusyProbe(link, requests)
         self._connect[self._last_number] = Connect(self._last_number, link.server)
 
     def _reply_deadline(self, link: Serving) -> int:
@@ -408,14 +408,14 @@ class ServerConnections:
     # ------------------------------------------------------------------ what to do
 
     def take_denial(self, now: int) -> NotExecutedError | None:
-        """Returns the error for all calls, once, if no server of its cluster lets the Clerk in."""
+        """Returns the error for all calls, once, if no node of its cluster accepts the Clerk."""
         if self._links or self._standby is not None:
             return None
         known = self._servers.known
-        return self._search.take_error(known, now) or self._admission.take_denial(known)
+        return self._search.take_error(known, now) or self._access_failures.take_denial(known)
 
     def advance(self, now: int, *, has_work: bool) -> Unanswered:
-        """Ends and begins connections as is due; returns the requests to send again."""
+        """Ends and begins the connections that are due; returns the requests to send again."""
         if has_work and not self._has_work:
             self._search.resume(now)
         unanswered: list[ClerkRequest] = []
@@ -428,7 +428,7 @@ class ServerConnections:
                 self._close_connection(number)
         self._has_work = has_work
         if not has_work:
-            self._admission.reset()  # the next call may come much later
+            self._access_failures.reset()  # the next call may come much later
         elif self._current is None and now >= self._next_attempt_at:
             self._begin_attempt(now)
         return unanswered
@@ -440,7 +440,7 @@ class ServerConnections:
         return link is not None and len(link.in_flight) < self._settings.max_in_flight
 
     def send(self, request: ClerkRequest, now: int) -> None:
-        """Sends a request, and from time to time this module's own queries behind it."""
+        """Sends a request, and from time to time this module's own queries after it."""
         link = self._current
         assert link is not None
         if not link.in_flight:
@@ -466,22 +466,22 @@ class ServerConnections:
     # ------------------------------------------------------------------ attempts
 
     def _connect_to_leader(self, now: int) -> None:
-        """Connects to the leader just named, while the current server goes on serving."""
-        if not any(attempt.aim is Aim.LEADER for attempt in self._attempts.values()):
+        """Connects to the leader just named, while the current node goes on serving."""
+        if not any(attempt.purpose is Purpose.LEADER for attempt in self._attempts.values()):
             self._begin_attempt(now)
 
     def _begin_attempt(self, now: int) -> None:
-        """Connects to the next server; another attempt follows soon unless this one succeeds."""
+        """Connects to the next node; another attempt follows soon unless this one succeeds."""
         self._next_attempt_at = now + self._settings.attempt_delay_us
         choice = self._servers.take_next({attempt.server for attempt in self._attempts.values()})
         if choice is None:
             return  # an attempt to each of them is in progress
-        server, aim = choice
+        server, purpose = choice
         self._last_number += 1
         self._attempts[self._last_number] = Connecting(
             number=self._last_number,
             server=server,
-            aim=aim,
+            purpose=purpose,
             deadline=now + self._settings.connect_timeout_us,
         )
         self._connect[self._last_number] = Connect(self._last_number, server)
@@ -491,7 +491,7 @@ class ServerConnections:
         return next((a for a in self._attempts.values() if isinstance(a, Standby)), None)
 
     def _stand_by(self, greeting: Greeting, now: int) -> None:
-        """Gives the leader that this server has named a moment to answer first."""
+        """Waits briefly for the leader that this node has named to answer first."""
         self._attempts[greeting.number] = Standby(
             number=greeting.number,
             server=greeting.server,
@@ -500,11 +500,11 @@ class ServerConnections:
         self._connect_to_leader(now)
 
     def _serve(self, chosen: Greeting | Standby, now: int) -> None:
-        """Sends all further calls to this server, and ends the other attempts."""
+        """Sends all further calls to this node, and ends the other attempts."""
         del self._attempts[chosen.number]
-        self._admission.reset()
+        self._access_failures.reset()
         for attempt in list(self._attempts.values()):
-            if isinstance(chosen, Standby) and attempt.aim is Aim.LEADER:
+            if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:
                 continue  # the leader takes over when it has answered
             if not isinstance(attempt, Standby):
                 self._servers.return_turn(attempt.server)
@@ -517,7 +517,7 @@ class ServerConnections:
             asked_leader_at=now,
             silent_since=now,
             checked_at=now,
-            is_new_leader=chosen.aim is Aim.LEADER,
+            is_new_leader=chosen.purpose is Purpose.LEADER,
         )
 
     def _attempt_failed(
@@ -526,17 +526,17 @@ class ServerConnections:
         self._drop(attempt)
         if refusal is None:
             self._search.note_failure(attempt.server, now)
-        if attempt.aim is Aim.LEADER:
+        if attempt.purpose is Purpose.LEADER:
             self._servers.mark_leader_unreachable(attempt.server)
         self._servers.mark_unreachable(attempt.server)
         if self._current is not None:
             return
-        if attempt.aim is Aim.LEADER and self._standby is not None:
+        if attempt.purpose is Purpose.LEADER and self._standby is not None:
             self._serve(self._standby, now)
             return
         self.last_failure = f"{attempt.server}: {failure}"
         error = None if refusal is None else refusal(self.last_failure)
-        self._admission.note_failure(attempt.server, error)
+        self._access_failures.note_failure(attempt.server, error)
         self._next_attempt_at = now + self._servers.next_wait_us()
 
     def _drop(self, attempt: Attempt) -> None:

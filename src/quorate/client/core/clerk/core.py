@@ -61,10 +61,10 @@ class ClerkCore:
     """One Clerk: finds the leader, keeps a session, and sends each call until it is answered.
 
     Args:
-        servers: addresses of the cluster's servers, as `parse_servers` returns them. The Clerk
+        servers: addresses of the cluster's nodes, as `parse_servers` returns them. The Clerk
             also connects to a leader that is not among them, and replaces them by the list that
-            the servers themselves give.
-        rng: for the jitter of pauses.
+            the nodes themselves give.
+        rng: the source of the jitter in pauses.
         settings: limits and timeouts.
         login: the `AUTH` command that each connection begins with; empty for none.
     """
@@ -88,7 +88,7 @@ class ClerkCore:
         self._deadlines = Deadlines()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
-        self._moves = 0  # of the pin, as far as calls and session are adjusted to them
+        self._generation = 0  # the pin's generation to which the calls and the session belong
         self._is_closed = False
         self._now = 0
 
@@ -98,8 +98,8 @@ class ClerkCore:
         """Begins a call; a later `take_ready` returns its outcome.
 
         Args:
-            operation: what to do.
-            now: microseconds.
+            operation: the operation to execute.
+            now: the time in microseconds.
             deadline: when the call times out, in microseconds; None for never.
 
         Raises:
@@ -111,7 +111,10 @@ class ClerkCore:
             raise NotExecutedError("the Clerk is closed")
         if len(self._calls) >= self._max_calls:
             raise TooManyCallsError(f"{len(self._calls)} calls of this Clerk are in progress")
-        if operation.basis is not None and operation.basis.moves not in {None, self._moves}:
+        if operation.basis is not None and operation.basis.generation not in {
+            None,
+            self._generation,
+        }:
             raise NotExecutedError(_MOVED)
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
@@ -168,13 +171,13 @@ class ClerkCore:
         call = self._calls[ticket]
         match call:
             case WriteCall():
-                self._finish(call, self._writes.error_of_giving_up(call, why))
+                self._finish(call, self._writes.error_of_abandoning(call, why))
             case ReadCall():
                 self._finish(call, UnavailableError(f"the read was not answered: {why}"))
         self._stop_sending(call)
 
     def _deny_all(self, denial: NotExecutedError) -> None:
-        """Ends all calls, because no server lets the Clerk in."""
+        """Ends all calls, because all nodes refuse the Clerk."""
         for call in list(self._calls.values()):
             if isinstance(call, WriteCall) and call.may_be_executed:
                 why = f"sent before without a reply, then refused: {denial}"
@@ -182,7 +185,7 @@ class ClerkCore:
             else:
                 self._finish(call, type(denial)(str(denial)))
             self._stop_sending(call)
-        self._writes.suspend_fence()  # or an idle Clerk would repeat a wrong password for ever
+        self._writes.suspend_fence()  # or an idle Clerk would repeat a wrong password forever
 
     def _deny_reads(self, refusal: ErrorReply) -> None:
         """Ends the reads that wait for a fence which the Clerk is not allowed to send."""
@@ -212,7 +215,7 @@ class ClerkCore:
         return min((time for time in times if time is not None), default=None)
 
     def wake(self, now: int) -> None:
-        """Handles what is due. Report replies that have arrived first: a call may wait for one."""
+        """Handles the timeouts that are due. Report received replies before calling this."""
         self._now = now
         self._end_overdue_calls()
         self._writes.resume(now)
@@ -230,7 +233,7 @@ class ClerkCore:
     ) -> None:
         """Reports that a connection has ended or could not be made, and the reason if known.
 
-        `is_tls_problem` says that TLS with this server cannot work, however often it is tried.
+        `is_tls_problem` says that TLS with this node cannot work, however often it is tried.
         """
         self._now = now
         self._send_again(
@@ -243,9 +246,9 @@ class ClerkCore:
             self.connection_lost(connection, now)
 
     def progressed(self, connection: int, now: int) -> None:
-        """Reports that the server has acknowledged more bytes, or that more of a reply has arrived.
+        """Reports that the node has acknowledged more bytes, or that more of a reply has arrived.
 
-        A large value takes long on a slow line. While its bytes move, the server does not time out.
+        A large value takes long on a slow line. While its bytes move, the node does not time out.
         """
         self._connections.progressed(connection, now)
 
@@ -254,7 +257,7 @@ class ClerkCore:
         self._now = now
         request = self._connections.received(connection, reply, now)
         if request is None:
-            if self._connections.pin.moves != self._moves:
+            if self._connections.pin.generation != self._generation:
                 self._move_to_successor()
             return
         if not isinstance(reply, ErrorReply):
@@ -270,11 +273,11 @@ class ClerkCore:
                     self._refused(connection, unread, _NOT_READ)
 
     def _move_to_successor(self) -> None:
-        """Ends what holds only in the earlier cluster: its session, and what transactions read."""
-        self._moves = self._connections.pin.moves
-        self._send_again(self._connections.take_left(self._now))
+        """Ends the session and the transactions, which are valid only in the earlier cluster."""
+        self._generation = self._connections.pin.generation
+        self._send_again(self._connections.end_predecessor_links(self._now))
         for ticket, call in list(self._calls.items()):
-            if call.operation.basis is not None and call.operation.basis.moves is not None:
+            if call.operation.basis is not None and call.operation.basis.generation is not None:
                 self._end_unanswered(ticket, _MOVED)
         self._finish_failed(self._writes.abandon_session(self._now))
 
@@ -312,7 +315,7 @@ class ClerkCore:
                 self._writes.answered(request)
             case ReadCall():
                 if request.operation.basis is not None:
-                    request.operation.basis.moves = self._moves
+                    request.operation.basis.generation = self._generation
                 result = request.operation.result_of(reply)
                 if not request.has_ended:
                     self._finish(request, result)
@@ -339,7 +342,7 @@ class ClerkCore:
                     self._deny_reads(refusal)
             case ReadCall():
                 if meaning is not Meaning.INVALID:
-                    # Whatever the reason, this server could not answer, and another one may.
+                    # Whatever the reason, this node could not answer, and another one may.
                     self._send_read_again(request)
                     self._connections.request_refused(connection, request, refusal)
                 elif not request.has_ended:
@@ -357,7 +360,7 @@ class ClerkCore:
         return not self._is_closed and (bool(self._calls) or self._writes.has_fence_to_send)
 
     def take_ready(self) -> ClerkReady:
-        """Returns what the driver has to do now, each thing once."""
+        """Returns the driver's next actions; none is returned twice."""
         if (denial := self._connections.take_denial(self._now)) is not None:
             self._deny_all(denial)
         self._send_again(self._connections.advance(self._now, has_work=self._has_work))

@@ -8,8 +8,8 @@ def deadline_after(timeout: float | None, now: int) -> int | None:
     """Returns the deadline of a call that begins now, in microseconds; None for no deadline.
 
     Args:
-        timeout: seconds; None or infinity for no deadline.
-        now: microseconds.
+        timeout: the timeout in seconds; None or infinity for no deadline.
+        now: the time in microseconds.
 
     Raises:
         ValueError: the timeout is negative or not a number.

@@ -1,6 +1,6 @@
 """The operations of a Clerk: the command that each sends, and the result that its reply becomes.
 
-`Clerk` and `AsyncClerk` both use these; `transactions` has those of a transaction.
+`Clerk` and `AsyncClerk` both use these; `transactions` has the operations of a transaction.
 """
 
 import re
@@ -24,22 +24,22 @@ from quorate.wire.resp_client import ReceivedReply
 Result = TypeVar("Result")
 
 _SCANNED_KEYS = b"1000"
-"""A server looks at no more keys at a time."""
+"""A node looks at no more keys at a time."""
 _find_special_characters = re.compile(rb"[*?\[\]\\]")
 
 
-class Basis(msgspec.Struct):
-    """Shared by the operations of one run of a transaction, which hold in one cluster only.
+class TransactionBasis(msgspec.Struct):
+    """Shared by the operations of one run of a transaction, which is valid in only one cluster.
 
     Attributes:
-        moves: the Clerk's `ClusterPin.moves` when it has read; None before that.
+        generation: the Clerk's `ClusterPin.generation` at the run's reads; None before them.
     """
 
-    moves: int | None = None
+    generation: int | None = None
 
 
 class Operation(msgspec.Struct, Generic[Result], frozen=True):
-    """One command for the servers.
+    """One command for the nodes.
 
     Attributes:
         arguments: the command's name and its arguments.
@@ -47,10 +47,10 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
         result_of: converts a reply that is not an error into the caller's result. Raises
             `UnexpectedReplyError` if the command never has such a reply, and a `ClerkError` if the
             reply holds a failure.
-        keys: of an operation on collections, for transactions.
-        type_name: what `TYPE` has to say of each of these keys if it exists.
+        keys: the keys of an operation on collections, which a transaction watches.
+        type_name: the type that each of these keys must have if it exists.
         is_script: whether it runs a script, so that a limit raises `ScriptError`.
-        basis: of its transaction, if it belongs to one.
+        basis: the basis of its transaction, if it belongs to one.
     """
 
     arguments: tuple[bytes, ...]
@@ -59,11 +59,11 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     keys: tuple[bytes, ...] = ()
     type_name: bytes = b""
     is_script: bool = False
-    basis: Basis | None = None
+    basis: TransactionBasis | None = None
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:
-    """Sets `key` to `value`; with `ttl`, the key expires after as many seconds."""
+    """Sets `key` to `value`; with `ttl`, the key expires after that many seconds."""
     return Operation(set_command(key, value, ttl), True, check_ok)
 
 
@@ -76,7 +76,7 @@ def set_command(key: bytes | str, value: bytes | str, ttl: float | None) -> tupl
 def compare_and_set(
     key: bytes | str, expected: bytes | str | None, value: bytes | str, ttl: float | None = None
 ) -> Operation[bool]:
-    """Does as `put` if `key` has the expected value, or if None is expected and it does not exist.
+    """Like `put`, if `key` has the expected value, or if None is expected and `key` is missing.
 
     Results in whether the value was set.
     """
@@ -100,7 +100,7 @@ def delete(key: bytes | str) -> Operation[bool]:
 
 
 def expire(key: bytes | str, ttl: float | None) -> Operation[bool]:
-    """Lets `key` expire after `ttl` seconds; results in whether it exists.
+    """Makes `key` expire after `ttl` seconds; results in whether it exists.
 
     With None, the key does not expire any more, and the result is whether it would have.
     """
@@ -136,8 +136,8 @@ class ScanStep(NamedTuple, Generic[Result]):
     """Some of the keys or members that a scan finds.
 
     Attributes:
-        items: none of them comes in another step.
-        following: finds more; None at the end.
+        items: the items of this step, which appear in no other.
+        following: the next step; None at the end.
     """
 
     items: list[Result]
@@ -153,8 +153,8 @@ def in_steps(command: Operation[list[Result]], prefix: bytes | str) -> Operation
     """Returns the first step of a scan.
 
     Args:
-        command: has the words before the cursor, and converts the items of a step.
-        prefix: of the keys or members.
+        command: the arguments before the cursor, and the conversion of the items of a step.
+        prefix: the prefix of the keys or members to find.
     """
     encoded = encode("prefix", prefix)
     pattern = _find_special_characters.sub(rb"\\\g<0>", encoded) + b"*"

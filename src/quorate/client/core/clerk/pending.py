@@ -14,7 +14,7 @@ class Pending(Generic[Result]):
     """What a write to a collection returns in a transaction.
 
     Args:
-        results: empty until the transaction has succeeded; then it holds the result.
+        results: a list that is empty until the transaction has succeeded; then it holds the result.
     """
 
     def __init__(self, results: list[Result]) -> None:

@@ -1,6 +1,6 @@
-"""Asks a silent server, on a second connection, whether long commands keep it busy.
+"""Asks a silent node, on a second connection, whether long commands keep it busy.
 
-If they do, the Clerk goes on waiting. Another server would have to wait for the same writes, or
+If they do, the Clerk keeps waiting. Another node would have to wait for the same writes, or
 begin a long read again, and so would every further one.
 """
 
@@ -12,16 +12,16 @@ from quorate.wire.resp_client import ReceivedReply
 
 BUSY_QUERY: Arguments = (b"QUORATE.BUSY",)
 PROBED_AT_PERCENT = 80
-"""The part of the reply timeout after which a server is asked. An idle one has answered by then."""
+"""The share of the reply timeout after which a node is probed. An idle node answers sooner."""
 
 
-class Probe(msgspec.Struct, eq=False):
-    """A connection for one question.
+class BusyProbe(msgspec.Struct, eq=False):
+    """A second connection that sends only `BUSY_QUERY`.
 
     Attributes:
         link: the silent connection.
-        requests: the login, if there is one, and the question.
-        replies: how many have arrived.
+        requests: the login, if there is one, and the query.
+        replies: how many replies have arrived.
     """
 
     link: Serving
@@ -30,7 +30,7 @@ class Probe(msgspec.Struct, eq=False):
 
     @property
     def is_needed(self) -> bool:
-        """Whether it has no answer, and the server is still silent."""
+        """Whether it has no answer, and the node is still silent."""
         link = self.link
         is_silent = link.probed_for == link.silent_since and bool(link.in_flight)
         return is_silent and self.replies < len(self.requests)

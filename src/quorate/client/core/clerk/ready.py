@@ -1,4 +1,4 @@
-"""The orders of a Clerk's core to its driver: the return value of `ClerkCore.take_ready`."""
+"""The actions that a Clerk's core asks of its driver, which `ClerkCore.take_ready` returns."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ class Connect(msgspec.Struct, frozen=True):
 
     Attributes:
         number: identifies the connection in the calls of `ClerkCore`; never reused.
-        server: its address, `HOST:PORT`.
+        server: the node's address, `HOST:PORT`.
     """
 
     number: int

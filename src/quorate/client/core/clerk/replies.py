@@ -10,7 +10,7 @@ Convert: TypeAlias = Callable[[ReceivedReply], Result]
 
 
 class UnexpectedReplyError(Exception):
-    """The command never has such a reply, so the other end is no server of Quorate."""
+    """The command never has such a reply, so the other end is not a Quorate node."""
 
 
 def integer(reply: ReceivedReply) -> int:
@@ -70,7 +70,7 @@ def pairs(reply: ReceivedReply) -> list[tuple[bytes, bytes]]:
 
 
 def optional(convert: Convert[Result]) -> Convert[Result | None]:
-    """Returns a function that also takes nil."""
+    """Returns a function that also accepts nil."""
     return lambda reply: None if reply is None else convert(reply)
 
 

@@ -20,12 +20,12 @@ Arguments = tuple[bytes, ...]
 class ClerkSession:
     """Numbers the writes of one session, and tracks which numbers are settled.
 
-    A number is settled when its write will never be sent again: its reply has arrived, or its
-    caller has given up. The servers receive `acked` with each write. They then drop the replies
-    stored up to that number, and never execute a write up to it again.
+    A number is settled when its write will never be sent again: its reply has arrived, or its call
+    was abandoned. The nodes receive `acked` with each write. They then drop the replies stored up
+    to that number, and never execute a write up to it again.
 
     Args:
-        session_id: assigned by the servers.
+        session_id: the id that the cluster assigned.
         window: how far numbers may go beyond `acked`.
     """
 
@@ -63,7 +63,7 @@ class ClerkSession:
 
 
 class ClusterQuery(msgspec.Struct, frozen=True, eq=False):
-    """Asks about the cluster itself. Any server answers at once, from what it knows."""
+    """Asks about the cluster itself. Any node answers at once, from what it knows."""
 
     command: bytes
 
@@ -82,9 +82,9 @@ class ReadCall(msgspec.Struct, eq=False):
     """A call that changes nothing, so its request may be repeated freely.
 
     Attributes:
-        ticket: the call.
-        operation: what it does.
-        has_ended: its caller has the outcome or has given up.
+        ticket: the call's ticket.
+        operation: the operation that it executes.
+        has_ended: its caller has the outcome or no longer waits.
     """
 
     ticket: Ticket
@@ -99,14 +99,14 @@ class WriteCall(msgspec.Struct, eq=False):
     """A call that must be executed at most once, so it has a number in a session.
 
     Attributes:
-        ticket: the call.
-        operation: what it does.
+        ticket: the call's ticket.
+        operation: the operation that it executes.
         session: the session that numbers it; None until it is sent for the first time.
         seq: its number in that session.
         is_in_flight: its last sending has no reply yet.
         in_doubt: an earlier sending with this number may have been executed, or may still be: its
-            connection was lost, or the server did not know the outcome.
-        has_ended: its caller has the outcome or has given up.
+            connection was lost, or the node did not know the outcome.
+        has_ended: its caller has the outcome or no longer waits.
     """
 
     ticket: Ticket
@@ -128,14 +128,14 @@ class WriteCall(msgspec.Struct, eq=False):
 
 
 class Fence(msgspec.Struct, eq=False):
-    """Makes sure that a write whose caller has given up is not executed from now on.
+    """Makes sure that an abandoned write is not executed from now on.
 
-    The fence is that write again, with an `acked` that covers its own number. The servers commit
+    The fence is that write again, with an `acked` that covers its own number. The nodes commit
     `acked` first, and answer STALE. From then on they execute no write up to that number, so one
     fence also covers all writes before it.
 
     Attributes:
-        session: of the write.
+        session: the write's session.
         seq: the write's number.
         command: the write's command.
         is_in_flight: its last sending has no reply yet.
@@ -158,4 +158,4 @@ class Fence(msgspec.Struct, eq=False):
 
 
 ClerkRequest = ClusterQuery | SessionRequest | ReadCall | WriteCall | Fence
-"""Whatever a connection waits for a reply to."""
+"""Any request that a Clerk sends on a connection."""

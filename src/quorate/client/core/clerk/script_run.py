@@ -1,7 +1,7 @@
 """The operation that runs a Lua script.
 
 It is a transaction of one command. So an error of the script comes inside an array, and is never
-taken for one of the session, whatever its code.
+mistaken for an error of the session, whatever its code.
 """
 
 from collections.abc import Iterable
@@ -25,7 +25,13 @@ def run_script(
     if isinstance(keys, bytes | str) or isinstance(arguments, bytes | str):
         raise TypeError("keys and arguments must be lists, not single strings")
     names = [encode("key", key) for key in keys]
-    call = [b"EVAL", encode("source", source), b"%d" % len(names), *names, *map(_word, arguments)]
+    call = [
+        b"EVAL",
+        encode("source", source),
+        b"%d" % len(names),
+        *names,
+        *map(_encode_argument, arguments),
+    ]
     if sum(map(len, call)) > LARGEST_REQUEST_BYTES:
         raise too_large("script", LARGEST_REQUEST_BYTES)
     return Operation(
@@ -33,7 +39,7 @@ def run_script(
     )
 
 
-def _word(argument: bytes | str | float) -> bytes:
+def _encode_argument(argument: bytes | str | float) -> bytes:
     if isinstance(argument, int):
         return encode_integer("argument", argument)
     if isinstance(argument, float):

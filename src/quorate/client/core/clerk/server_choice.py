@@ -1,18 +1,18 @@
-"""Chooses which server to connect to next, and when.
+"""Chooses which node to connect to next, and when.
 
-Any server can serve, but through the leader requests take one hop less. So the Clerk goes round its
-list until a server answers, and from there to the leader that this server names. The leader's
+Any node can serve, but through the leader requests take one hop less. So the Clerk goes round its
+list until a node answers, and from there to the leader that this node names. The leader's
 address may be one that this client cannot reach, such as that of a container on a private network.
-Such an address is not tried again until the servers name another one.
+Such an address is not tried again until the nodes name another one.
 
-The servers themselves give the list, and the newest answer counts. The addresses that the Clerk was
+The nodes themselves give the list, and the newest answer counts. The addresses that the Clerk was
 given (the seeds) are the last resort. They are added to the round in two cases:
 
-- No server on the list can be reached. Then any answer replaces the list, even an older one,
-  because the list may come from a cluster that no longer exists, if its nodes tell no identity.
-- All servers on the list were tried in this round without success.
+- No node on the list can be reached. Then any answer replaces the list, even an older one,
+  because the list may come from a cluster that no longer exists, if its nodes report no identity.
+- All nodes on the list were tried in this round without success.
 
-Servers that could not be reached last time come last in each round.
+Nodes that could not be reached last time come last in each round.
 """
 
 import enum
@@ -24,36 +24,36 @@ from quorate.client.core.server_list import ServerList, joined, round_from
 from quorate.client.core.settings import ClerkSettings
 
 MAX_RESUMPTIONS = 10
-"""How often in a row a server is asked again for a write that timed out there."""
+"""How often in a row a node is asked again for a write that timed out there."""
 
 
-class Aim(enum.Enum):
-    """Why the Clerk connects to a server."""
+class Purpose(enum.Enum):
+    """Why the Clerk connects to a node."""
 
     TURN = enum.auto()
     """It is the next one in the round."""
     LEADER = enum.auto()
-    """Another server has named it as the leader."""
+    """Another node has named it as the leader."""
     RESUME = enum.auto()
     """It may still be working on a write that timed out there."""
 
 
 class ServerChoice:
-    """Goes round the servers, prefers the leader, and pauses after failures.
+    """Goes round the nodes, prefers the leader, and pauses after failures.
 
     Args:
         seeds: the addresses that the Clerk was given, at least one. The first is tried first.
-        rng: for the jitter of the pauses.
-        settings: for the bounds of the pauses.
+        rng: the source of the jitter in the pauses.
+        settings: the source of the bounds of the pauses.
     """
 
     def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
         self._list = ServerList(seeds)
-        self._last = ""  # the server tried last
-        self._tried: set[str] = set()  # in this round, in which each server has one turn
-        self._unreachable: set[str] = set()  # of the seeds and learned ones, when last tried
-        self._has_failed = False  # a server that had answered, since a request last succeeded
-        self._preferred: tuple[str, Aim] | None = None
+        self._last = ""  # the node tried last
+        self._tried: set[str] = set()  # in this round, in which each node has one turn
+        self._unreachable: set[str] = set()  # nodes that could not be reached when last tried
+        self._has_failed = False  # whether a reachable node has failed since the last success
+        self._preferred: tuple[str, Purpose] | None = None
         self._resumptions = 0  # since a request last succeeded
         self._unreachable_leader: str | None = None
         self._may_skip_wait = True
@@ -63,26 +63,26 @@ class ServerChoice:
 
     @property
     def known(self) -> tuple[str, ...]:
-        """All servers that have a turn if none serves."""
+        """All nodes to try if none serves."""
         return joined(self._list.members, self._list.given)
 
     @property
     def seeds(self) -> tuple[str, ...]:
         return self._list.given
 
-    # ------------------------------------------------------------------ answers of servers
+    # ------------------------------------------------------------------ answers of nodes
 
     def forget_cluster(self) -> None:
-        """Forgets the list of servers, because another cluster takes over."""
+        """Forgets the list of nodes, because another cluster takes over."""
         self._list.set_members((), as_of=0)
         self._unreachable &= {*self._list.given}
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
-        """Notes which server leads.
+        """Notes which node leads.
 
         Args:
-            leader: its address; None if the server that was asked does not know.
-            at: the server that was asked.
+            leader: its address; None if the node that was asked does not know.
+            at: the node that was asked.
 
         Returns:
             Whether to connect to the leader; `take_next` returns it then.
@@ -92,19 +92,19 @@ class ServerChoice:
         self._unreachable_leader = None
         if leader == at:
             return False
-        self._preferred = leader, Aim.LEADER
+        self._preferred = leader, Purpose.LEADER
         return True
 
     def learn_servers(self, servers: tuple[str, ...], *, as_of: int, at: str) -> bool:
-        """Notes which servers the cluster has.
+        """Notes which nodes the cluster has.
 
         Args:
-            servers: their addresses, preferred ones first; empty if the server does not know.
+            servers: their addresses, preferred ones first; empty if the node does not know.
             as_of: a number that grows with each change of the members.
-            at: the server that was asked.
+            at: the node that was asked.
 
         Returns:
-            Whether to leave the server that was asked, because it is no longer on the list.
+            Whether to leave the node that was asked, because it is no longer on the list.
         """
         is_newer = as_of > self._list.as_of or not self._is_any_reachable(self._list.members)
         if not servers or not is_newer:
@@ -117,41 +117,41 @@ class ServerChoice:
     # ------------------------------------------------------------------ results of connecting
 
     def mark_reachable(self, server: str) -> None:
-        """Notes that the server has answered, even with an error."""
+        """Notes that the node has answered, even with an error."""
         self._unreachable.discard(server)
 
     def mark_unreachable(self, server: str) -> None:
-        """Notes that the server could not be connected to, or did not answer."""
+        """Notes that the node could not be connected to, or did not answer."""
         if server in self.known:
             self._unreachable.add(server)
 
     def mark_failed(self) -> None:
-        """Notes that a server that had answered could not serve."""
+        """Notes that a node that had answered could not serve."""
         self._has_failed = True
 
     def return_turn(self, server: str) -> None:
-        """Gives a server its turn back, because another one was chosen before it could serve.
+        """Gives a node its turn back, because another one was chosen before it could serve.
 
-        That matters only if a server has failed since a request last succeeded.
+        That matters only if a node has failed since a request last succeeded.
         """
         if self._has_failed:
             self._tried.discard(server)
 
     def mark_leader_unreachable(self, server: str) -> None:
-        """Notes that the server that was named as the leader could not be connected to."""
+        """Notes that the node that was named as the leader could not be connected to."""
         self._unreachable_leader = server
-        if self._preferred == (server, Aim.LEADER):  # another server has named it meanwhile
+        if self._preferred == (server, Purpose.LEADER):  # another node has named it meanwhile
             self._preferred = None
 
     def prefer_to_resume(self, server: str) -> None:
-        """Makes a server the next one, because it may still be working on a write.
+        """Makes a node the next one, because it may still be working on a write.
 
-        After `MAX_RESUMPTIONS` another server has its turn: this one may hear the leader and not be
-        able to reach it.
+        After `MAX_RESUMPTIONS` another node has its turn: this one may receive from the leader but
+        be unable to send to it.
         """
         if self._resumptions < MAX_RESUMPTIONS:
             self._resumptions += 1
-            self._preferred = server, Aim.RESUME
+            self._preferred = server, Purpose.RESUME
         else:
             self._resumptions = 0
 
@@ -166,11 +166,11 @@ class ServerChoice:
 
     # ------------------------------------------------------------------ the next connection
 
-    def take_next(self, attempted: Collection[str] = ()) -> tuple[str, Aim] | None:
-        """Returns the server to connect to now, and why.
+    def take_next(self, attempted: Collection[str] = ()) -> tuple[str, Purpose] | None:
+        """Returns the node to connect to now, and why.
 
         Args:
-            attempted: servers to which an attempt is in progress. They are not returned; None if
+            attempted: nodes to which an attempt is in progress. They are not returned; None if
                 there is no other one.
         """
         choice, self._preferred = self._preferred, None
@@ -186,28 +186,28 @@ class ServerChoice:
         """Returns how long to wait before the next connection.
 
         The Clerk connects to a leader just named without waiting, but only once between two
-        successes: servers that name each other must not send it back and forth without a pause.
+        successes: nodes that name each other must not send it back and forth without a pause.
         """
-        leads = self._preferred is not None and self._preferred[1] is Aim.LEADER
+        leads = self._preferred is not None and self._preferred[1] is Purpose.LEADER
         if leads and self._may_skip_wait:
             self._may_skip_wait = False
             return 0
         return self._backoff.next_us()
 
-    def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Aim] | None:
+    def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Purpose] | None:
         servers = self._list.members
-        # Servers that do not know yet that they were removed can be reached, but never serve.
+        # Nodes that do not know yet that they were removed can be reached, but never serve.
         if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
             servers = self.known
         servers = round_from(servers, self._last, skip=1)
         servers = tuple(server for server in servers if server not in attempted)
-        # A server that fails each time but answers first must not keep the Clerk from slower ones:
+        # A node that fails each time but answers first must not keep the Clerk from slower ones:
         # it gets another turn only after all others.
         if self._tried.issuperset(servers) and not (attempted and self._has_failed):
             self._tried.clear()
         untried = [server for server in servers if server not in self._tried]
         best = [server for server in untried if server not in self._unreachable] or untried
-        return (best[0], Aim.TURN) if best else None
+        return (best[0], Purpose.TURN) if best else None
 
     def _is_any_reachable(self, servers: tuple[str, ...]) -> bool:
         return not self._unreachable.issuperset(servers)

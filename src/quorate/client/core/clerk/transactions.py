@@ -1,16 +1,16 @@
 """One run of a transaction: what was read, and what is to be written if that has not changed.
 
-Reads go to the servers at once, and note the log entry as of which each value is known. Writes are
+Reads go to the nodes at once, and note the log entry as of which each value is known. Writes are
 only collected. A single command at the end names the keys that were read and has all writes. The
-servers execute it at one instant, or not at all if one of those keys has changed; then the
+nodes execute it at one instant, or not at all if one of those keys has changed; then the
 transaction runs again from the start.
 
 While it runs, it may read values of different instants, which never existed together. So its result
-counts only if everything that was read belongs to one instant, also if nothing is written, and even
-if the result is an exception.
+is valid only if everything that was read belongs to one instant, also if nothing is written, and
+even if the result is an exception.
 
 A collection may be large, so it is not copied: its key is watched, and then each read goes to the
-servers. The servers do not undo a transaction if one command fails, so the types of collections are
+nodes. The nodes do not undo a transaction if one command fails, so the types of collections are
 checked before they are written. That check watches nothing: otherwise a transaction that adds to a
 busy queue would hardly ever succeed.
 """
@@ -36,7 +36,7 @@ _MISSING = b"none"  # as a type
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """What a key held.
+    """The value that was read from a key.
 
     Attributes:
         index: the log entry as of which this is known.
@@ -48,7 +48,7 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 class KeyTypes(msgspec.Struct, frozen=True):
-    """What `TYPE` said of some keys as of the log entry `index`."""
+    """The types of some keys as of the log entry `index`."""
 
     index: int
     names: dict[bytes, bytes]
@@ -83,7 +83,7 @@ class TransactionRun:
     # ------------------------------------------------------------------ strings
 
     def knows(self, key: bytes) -> bool:
-        """Whether the run has read or written a string; raises as `keys_to_watch` does."""
+        """Whether the run has read or written a string; raises like `keys_to_watch`."""
         if key in self._writes:
             return True
         self._check_unwritten(key)
@@ -94,7 +94,7 @@ class TransactionRun:
         return (self._writes.get(key) or self._readings[key]).value
 
     def add_reading(self, key: bytes, reading: Reading) -> None:
-        """Notes what a key held; of two readings at a time, the first one counts."""
+        """Records a key's value; of two concurrent readings, the first is kept."""
         self._readings.setdefault(key, reading)
 
     def put(self, key: bytes | str, value: bytes | str, ttl: float | None) -> None:
@@ -183,10 +183,10 @@ class TransactionRun:
     def commit(self) -> Operation[bool] | None:
         """Returns the operation that ends a successful run; None if there is nothing left to do.
 
-        It results in whether the run counts. If not, nothing was written.
+        Its result is whether the run had no conflict. After a conflict, nothing was written.
 
         Raises:
-            CommandError: no server would read so large a command.
+            CommandError: no node would read so large a command.
         """
         self._has_ended = True
         if not self._commands:
@@ -231,9 +231,10 @@ class TransactionRun:
         return True
 
     def check(self) -> Operation[bool] | None:
-        """Returns the operation that ends a run without writes; None if there is none needed.
+        """Returns the operation that ends a run without writes; None if none is needed.
 
-        It results in whether the keys still hold what was read. Strings alone are read again.
+        Its result is whether the keys are unchanged. If only strings were read, it reads them
+        again.
         """
         self._has_ended = True
         if self._watched:  # without commands, it may be repeated like a read

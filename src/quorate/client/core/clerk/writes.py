@@ -2,13 +2,13 @@
 
 A write is executed at most once because of three rules:
 
-1. A write keeps its number however often it is sent, so the servers execute it at most once.
+1. A write keeps its number however often it is sent, so the nodes execute it at most once.
 2. A write moves to a new session only if no sending in the old one can have been executed: each
    sending was answered, and each answer said so. Otherwise its outcome is unknown.
-3. If a write may still be executed when its caller gives up, a fence is sent before any read.
+3. If a write may still be executed when its call ends, a fence is sent before any read.
 
-This module knows no connections: it returns requests, and is told about their replies or that the
-connection was lost.
+This module knows no connections: it returns requests, and its caller reports their replies or a
+lost connection.
 """
 
 from collections import OrderedDict
@@ -46,8 +46,8 @@ class Writes:
     """The writes in progress, sent or not.
 
     Args:
-        window: of the session.
-        backoff: for the pauses after a refusal that every server would give.
+        window: the session's window.
+        backoff: the pauses after a refusal that every node would give.
     """
 
     def __init__(self, window: int, backoff: Backoff) -> None:
@@ -55,7 +55,7 @@ class Writes:
         self._backoff = backoff
         self._session: ClerkSession | None = None
         self._is_opening_session = False
-        self._has_too_many_sessions = False  # the cluster
+        self._has_too_many_sessions = False  # the cluster has refused one
         self._unnumbered: OrderedDict[Ticket, WriteCall] = OrderedDict()
         self._to_resend: OrderedDict[Ticket, WriteCall] = OrderedDict()
         self._fence: Fence | None = None
@@ -63,7 +63,7 @@ class Writes:
 
     @property
     def needs_fence(self) -> bool:
-        """Whether reads must wait: a write whose caller gave up may still be executed."""
+        """Whether reads must wait: an abandoned write may still be executed."""
         return self._fence is not None
 
     @property
@@ -72,7 +72,7 @@ class Writes:
 
     @property
     def resume_at(self) -> int | None:
-        """When the pause ends in which nothing is sent; None if there is none."""
+        """When sending resumes after a pause; None if there is no pause."""
         return self._resume_at
 
     def add(self, write: WriteCall) -> None:
@@ -158,7 +158,7 @@ class Writes:
         if is_undone(refusal) and write.operation.is_script:
             return ScriptError(str(refusal))
         if write.in_doubt and not isinstance(error, OutcomeUnknownError):
-            # A server with other limits may have executed what this one refuses.
+            # A node with other limits may have executed what this one refuses.
             reason = refusal if is_too_large(refusal) else error
             return OutcomeUnknownError(f"sent before without a reply, then refused: {reason}")
         return error
@@ -205,14 +205,14 @@ class Writes:
         self._is_opening_session = False
 
     def abandon_session(self, now: int) -> FailedWrites:
-        """Leaves the session to the cluster that gave it; a successor may give its id again."""
+        """Drops the session of a predecessor cluster, because the successor may reuse its id."""
         return [] if self._session is None else self._session_expired(self._session, now)
 
     def _session_expired(self, session: ClerkSession | None, now: int) -> FailedWrites:
         if session is not self._session:
             return []  # the expiry of that session is known already
         self._session = None
-        self._fence = None  # the servers execute nothing in an expired session
+        self._fence = None  # the nodes execute nothing in an expired session
         self._pause(now)
         failed: FailedWrites = []
         waiting = list(self._to_resend.values())
@@ -224,7 +224,7 @@ class Writes:
     def _pause(self, now: int) -> None:
         self._resume_at = now + self._backoff.next_us()
 
-    # ------------------------------------------------------------------ giving up, and the fence
+    # ------------------------------------------------------------------ abandoned writes and fences
 
     def give_up(self, write: WriteCall) -> None:
         """Stops sending a write whose caller no longer waits."""
@@ -244,7 +244,7 @@ class Writes:
         if self._fence is None or self._fence.seq < write.seq:
             self._fence = Fence(session, write.seq, write.operation.arguments)
 
-    def error_of_giving_up(self, write: WriteCall, why: str) -> ClerkError:
+    def error_of_abandoning(self, write: WriteCall, why: str) -> ClerkError:
         """Returns the error for the caller of a write that ends now."""
         if write.may_be_executed:
             return OutcomeUnknownError(why)

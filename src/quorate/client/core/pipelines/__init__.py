@@ -1,5 +1,5 @@
-"""The core of `quorate.Redis`, without I/O: a connection to a Redis that outlives any node.
+"""The core of `quorate.Redis`, without I/O: a Redis connection that survives failed nodes.
 
-`ClientState` takes the commands of a program, and `Sender` carries them to some node. Their
-methods are generators of `steps`, which a blocking or an asynchronous driver carries out.
+`ClientState` accepts the commands of a program, and `Sender` delivers them to a node. Their
+methods are generators of `steps`, which a blocking or an asynchronous driver performs.
 """

@@ -12,7 +12,7 @@ from quorate.client.core.errors import CommandError
 from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
-from quorate.client.core.pipelines.sender import Sender, counted
+from quorate.client.core.pipelines.sender import Sender, flatten_commands
 from quorate.client.core.pipelines.steps import Steps, Words
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
@@ -36,7 +36,7 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
 
 
 class ClientState:
-    """One connection as the program sees it. The arguments are those of `Failover`."""
+    """One connection as the program sees it. It takes the arguments of `Failover`."""
 
     def __init__(
         self,
@@ -49,13 +49,13 @@ class ClientState:
         self._sender = Sender(cluster, self._failover, rng)
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
-        self._watched_in = 0  # `Failover.moves` at the first watched key
+        self._watched_in = 0  # `Failover.generation` at the first watched key
 
     def call(self, commands: list[Words], now: int, *, is_linked: bool) -> Steps[list[Any]]:
         """Executes commands in order, each once; returns their replies, errors included.
 
         Args:
-            commands: of one method, or of a pipeline.
+            commands: one command, or the commands of a pipeline.
             now: the present time, in microseconds.
             is_linked: whether the driver still has the link of the last call. It has to drop the
                 link and call `drop_queue` when a call ends with any exception.
@@ -87,8 +87,8 @@ class ClientState:
         self._queue = None
 
     def _alone(self, arguments: Words) -> Steps[Any]:
-        words = 2 if arguments[0].upper() in _WITH_SUBCOMMANDS else 1
-        name = b"|".join(arguments[:words]).lower().decode("latin-1")
+        length = 2 if arguments[0].upper() in _WITH_SUBCOMMANDS else 1
+        name = b"|".join(arguments[:length]).lower().decode("latin-1")
         match name:
             case "multi" if len(arguments) == 1:
                 self._queue = []
@@ -131,9 +131,8 @@ class ClientState:
         except NoRouteError as failure:
             if failure.refusal is None:
                 raise
-            failover.settings = before | {
-                "auth": arguments
-            }  # the earlier password may have been changed
+            # The earlier password may have been changed.
+            failover.settings = before | {"auth": arguments}
         try:
             (reply,) = yield from self._sender.read([arguments])
         finally:
@@ -148,7 +147,7 @@ class ClientState:
         if isinstance(found, Exception):
             return found
         if not self._watched:
-            self._watched_in = self._failover.moves
+            self._watched_in = self._failover.generation
         for key, (index, exists) in zip(keys, found, strict=True):
             self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
         return b"OK"
@@ -178,7 +177,9 @@ class ClientState:
         local = {
             n: each for n, each in enumerate(queue) if each[0].upper() in _LOCAL_IN_TRANSACTIONS
         }
-        request += counted([[b"PING"] if n in local else each for n, each in enumerate(queue)])
+        request += flatten_commands(
+            [[b"PING"] if n in local else each for n, each in enumerate(queue)]
+        )
         (reply,) = yield from self._sender.write([request], watched_in)
         if isinstance(reply, list):
             for position, arguments in local.items():

@@ -35,7 +35,7 @@ _TOO_OLD = (
 
 
 class NoRouteError(Exception):
-    """No node serves the call. The text is about the last attempt.
+    """No node serves the call. The text describes the last attempt.
 
     Attributes:
         refusal: the reason, if trying again would not help.
@@ -47,17 +47,17 @@ class NoRouteError(Exception):
 
 
 class Failover:
-    """The way of one connection to the cluster.
+    """Chooses the node for one connection, and replaces the node when it fails.
 
     Args:
-        cluster: has the addresses.
-        timeout_us: for how long attempts may fail one after the other; None for ever.
-        rng: spreads the attempts.
-        pin: keeps it with the cluster of the client's other connections; by default it has its own.
+        cluster: the source of the addresses.
+        timeout_us: how long attempts may keep failing; None for no limit.
+        rng: the source of the jitter between attempts.
+        pin: the pin shared with the client's other connections; by default a new one.
 
     Attributes:
         now: the time of the last step.
-        moves: the pin's number for the cluster of the present or last link.
+        generation: the pin's generation at the time of the current or last link.
         user: the name by which the last node knew this connection.
         settings: commands that each new link begins with, by name; `auth` is sent first.
     """
@@ -70,13 +70,13 @@ class Failover:
         pin: ClusterPin | None = None,
     ) -> None:
         self.now = 0
-        self.moves = 0
+        self.generation = 0
         self.user = b""
         self.settings: dict[str, Words] = {}
         self._cluster = cluster
         self._pin = pin or ClusterPin()
         self._search = ClusterSearch(self._pin, cluster.given)
-        self._tells_identity = True  # the node of the link; one of an earlier release does not
+        self._reports_identity = True  # false if the node is of an earlier release
         self._timeout_us = timeout_us
         self._backoff = Backoff(minimum_us=MIN_PAUSE_US, maximum_us=MAX_PAUSE_US, rng=rng)
         self._address: str | None = None
@@ -84,7 +84,7 @@ class Failover:
         self._asked_at = 0
 
     def unlink(self) -> None:
-        """Lets the next command have a new link."""
+        """Makes the next command use a new link."""
         self._address = None
 
     def begin(self, now: int, *, is_linked: bool) -> None:
@@ -96,12 +96,12 @@ class Failover:
             self.unlink()
 
     def note_progress(self) -> None:
-        """Lets the timeout begin again, so that a long pipeline gets the time that it takes."""
+        """Restarts the timeout, so that a long pipeline does not time out while it progresses."""
         self._progress_at = self.now
         self._backoff.reset()
 
     def note_write(self) -> None:
-        """Notes that the cluster has answered a write, so that it certainly serves."""
+        """Notes that the cluster has answered a write, which proves that it serves."""
         self._pin.served_at = self.now
         self.note_progress()
 
@@ -113,14 +113,14 @@ class Failover:
         """Finds a node if there is no link, or raises `NoRouteError`."""
         if self._address is not None and self.now - self._asked_at > MEMBERS_INTERVAL_US:
             yield from self._greet(self._address, [])
-        while self._address is None or self.moves != self._pin.moves:
+        while self._address is None or self.generation != self._pin.generation:
             yield from self._connect()
 
     def move_on(self, cause: object) -> Steps[None]:
         """Leaves the present node, and pauses.
 
         Raises:
-            NoRouteError: the time is over.
+            NoRouteError: the timeout has passed.
         """
         if self._address is not None:
             self._cluster.avoid(self._address)
@@ -151,7 +151,7 @@ class Failover:
                 self._check_time(failure, refusal)
             result = yield from self._step(Connect(address))
             if result.failure is None:
-                self._tells_identity = True
+                self._reports_identity = True
                 result = yield from self._greet(address, settings)
             failure = result.failure
             if failure is None:
@@ -172,8 +172,8 @@ class Failover:
     def _greet(self, address: str, settings: list[Words]) -> Steps[StepResult]:
         """Learns the members from a node, and uses it unless the result has a failure."""
         self._address = None
-        identity = [[IDENTITY_COMMAND]] if self._tells_identity else []
-        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"], *identity]))
+        query = [[IDENTITY_COMMAND]] if self._reports_identity else []
+        result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"], *query]))
         if result.failure is None:
             self._learn(address, result)
         if result.failure is None:
@@ -185,24 +185,26 @@ class Failover:
     def _learn(self, address: str, greeting: StepResult) -> None:
         """Sets the failure of a greeting unless its node serves this client's cluster."""
         replies = greeting.replies
-        told = replies.pop() if self._tells_identity else replies[-1]
-        if isinstance(told, Exception) and is_of_earlier_release(told):
-            self._tells_identity, told = False, replies[-1]
+        identity = replies.pop() if self._reports_identity else replies[-1]
+        if isinstance(identity, Exception) and is_of_earlier_release(identity):
+            self._reports_identity, identity = False, replies[-1]
         self._pin.suggest(self._cluster.identity, self._cluster.found_at)
-        refusal = next((reply for reply in (*replies, told) if isinstance(reply, Exception)), None)
+        refusal = next(
+            (reply for reply in (*replies, identity) if isinstance(reply, Exception)), None
+        )
         is_too_old = "unknown command" in str(refusal)
-        if refusal is not None and not (is_too_old and told is None):  # no data, so no level
+        if refusal is not None and not (is_too_old and identity is None):  # no data, so no level
             greeting.failure = NotExecutedError(_TOO_OLD) if is_too_old else refusal
             # In a cluster that has served, a node of an earlier level is only behind.
             greeting.is_refusal = self._pin.cluster is None
             return
         objection: str | None = HAS_NO_DATA
-        if (answer := parse_identity_reply(told)) is not None:
-            moves = self._pin.moves
+        if (answer := parse_identity_reply(identity)) is not None:
+            generation = self._pin.generation
             objection = self._search.objection(address, answer, self._cluster.addresses(), self.now)
             if objection is None:
                 # If the pin has just moved, here or in another thread, `link` connects again.
-                self.moves = moves
+                self.generation = generation
                 _, self.user, index, *members = replies[-1]
                 self._cluster.learn(address, answer.cluster, index, addresses_in(members))
                 return

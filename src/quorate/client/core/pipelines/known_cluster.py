@@ -21,10 +21,10 @@ class BatchSession(msgspec.Struct):
     """A session of `QUORATE.OPEN`.
 
     Attributes:
-        id: from the cluster.
-        token: random. A cluster that was founded again gives the same ids to other clients.
+        id: the id that the cluster assigned.
+        token: a random number, because a cluster that is founded again reuses the ids.
         used_at: when its last batch began, in microseconds.
-        next_seq: the first number that no command has got.
+        next_seq: the number for the next command.
     """
 
     id: int
@@ -46,12 +46,12 @@ class IdleSessions(deque[BatchSession]):
 
 
 class KnownCluster:
-    """The cluster at some addresses.
+    """What this process knows of the cluster at one list of addresses.
 
     Attributes:
         given: the addresses from the program.
         preferred: the address to try first.
-        identity: of the cluster that a client has used last; None before a node has answered.
+        identity: the cluster that a client has used last; None before a node has answered.
         found_at: the addresses of that cluster: its members', and the one that was used last.
     """
 

@@ -1,4 +1,4 @@
-"""Splits a pipeline into runs: commands that are sent together. One run is under way at a time."""
+"""Splits a pipeline into runs: commands that are sent together. Only one run is in flight."""
 
 import enum
 
@@ -7,20 +7,20 @@ from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING,
 
 MAX_RUN_COMMANDS = 512
 MAX_BATCH_SCRIPTS = 8
-"""A node takes no more at a time, and the rest would be sent again."""
+"""A node accepts no more in one batch, and the rest would be sent again."""
 MAX_BATCH_BYTES = 512 * 1024
 MAX_READS_BYTES = 32 * 1024
-"""The buffers of sockets take this, even if the node waits until its replies are read."""
-_BYTES_PER_WORD = 12  # on the wire; it also keeps a batch within the limit on arguments
+"""This fits into the socket buffers, so sending does not block if the node stops reading."""
+_BYTES_PER_ARGUMENT = 12  # on the wire; it also keeps a batch within the limit on arguments
 
 
 class Handling(enum.Enum):
     WRITE = enum.auto()
     FAST_READ = enum.auto()
-    """Goes into the batch if it stands between writes."""
+    """Goes into the batch if it is between two writes."""
     READ = enum.auto()
     ALONE = enum.auto()
-    """About the connection or the node."""
+    """A command on the connection or the node, which is sent by itself."""
 
 
 _HANDLING = (
@@ -36,14 +36,14 @@ def handling_of(arguments: Words) -> Handling:
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
-    """Returns the run from a read or a write on: only reads, or a batch that ends with a write."""
+    """Returns the run that starts at `begin`: only reads, or a batch that ends with a write."""
     is_batch = handling_of(commands[begin]) is Handling.WRITE
     own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
     end, scripts = begin + 1, 0
     for position in range(begin, min(len(commands), begin + MAX_RUN_COMMANDS)):
         arguments = commands[position]
         handling = handling_of(arguments)
-        room -= sum(map(len, arguments)) + _BYTES_PER_WORD * len(arguments)
+        room -= sum(map(len, arguments)) + _BYTES_PER_ARGUMENT * len(arguments)
         scripts += arguments[0].upper() in SCRIPTING
         if room < 0 or scripts > MAX_BATCH_SCRIPTS or handling not in (own, Handling.FAST_READ):
             break

@@ -1,4 +1,4 @@
-"""Carries commands to the cluster until they have replies, each kind in the way that is safe."""
+"""Sends commands to the cluster until they are answered, and repeats only what is safe."""
 
 import random
 from typing import Any
@@ -22,8 +22,8 @@ _UNKNOWN = "the outcome is unknown: each write of this call is executed once or 
 _MOVED = "the cluster was replaced by a restored one, which may lack them"
 
 
-def counted(commands: list[Words]) -> Words:
-    """Returns the commands in a row, each after the number of its words."""
+def flatten_commands(commands: list[Words]) -> Words:
+    """Returns the commands as one list, each preceded by its length."""
     row: Words = []
     for arguments in commands:
         row.append(b"%d" % len(arguments))
@@ -32,7 +32,7 @@ def counted(commands: list[Words]) -> Words:
 
 
 class Sender:
-    """Sends the commands of one connection, and knows what may have become of them."""
+    """Sends the commands of one connection, and tracks whether they may have been executed."""
 
     def __init__(self, cluster: KnownCluster, failover: Failover, rng: random.Random) -> None:
         self._cluster = cluster
@@ -44,7 +44,7 @@ class Sender:
         """Begins a call."""
         self._has_written = False  # an answered command of the call may have changed something
         self._is_in_doubt = False  # an unanswered one may have, or may later
-        self._moves = self._failover.moves  # of the cluster that the call has used last
+        self._generation = self._failover.generation  # of the cluster that the call has used last
 
     def error_for(self, failure: NoRouteError) -> Exception:
         """Returns the exception that states the outcome of a call that ends here."""
@@ -55,9 +55,11 @@ class Sender:
     def _link(self) -> Steps[None]:
         """Finds a node. The writes of one call never go to two clusters."""
         yield from self._failover.link()
-        if self._failover.moves != self._moves and (self._has_written or self._is_in_doubt):
+        if self._failover.generation != self._generation and (
+            self._has_written or self._is_in_doubt
+        ):
             raise NoRouteError(_MOVED)
-        self._moves = self._failover.moves
+        self._generation = self._failover.generation
 
     def _exchange(self, commands: list[Words]) -> Steps[StepResult]:
         yield from self._link()
@@ -82,7 +84,7 @@ class Sender:
             yield from self._failover.move_on(cause)
 
     def send_once(self, arguments: Words) -> Steps[Any]:
-        """Sends a change that no session can carry; again only if it was not executed."""
+        """Sends a change that sessions do not support; repeats it only if it was not executed."""
         while True:
             result = yield from self._exchange([arguments])
             reply = result.failure or result.replies[0]
@@ -101,8 +103,8 @@ class Sender:
 
         Args:
             commands: the batch.
-            watched_in: for a transaction, `Failover.moves` at its `WATCH`. In a later cluster it is
-                not sent, and its reply is that for a watched key that has changed.
+            watched_in: for a transaction, `Failover.generation` at its `WATCH`. It is not sent to
+                a successor cluster, but answered as if a watched key had changed.
         """
         yield from self._link()
         idle = self._cluster.idle_sessions(self._failover.user)
@@ -140,11 +142,11 @@ class Sender:
         replies: list[Any] = []
         while rest := commands[len(replies) :]:
             yield from self._link()
-            if watched_in not in {None, self._moves}:
+            if watched_in not in {None, self._generation}:
                 return [None]
             numbers = [b"%d" % n for n in (session.id, session.token, first_seq + len(replies))]
             result = yield from self._failover.exchange(
-                [[b"QUORATE.BATCH", *numbers, *counted(rest)]]
+                [[b"QUORATE.BATCH", *numbers, *flatten_commands(rest)]]
             )
             if result.failure is not None:
                 self._is_in_doubt |= result.is_sent

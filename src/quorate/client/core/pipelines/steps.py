@@ -25,14 +25,14 @@ class Pause(msgspec.Struct, frozen=True):
 
 
 class StepResult(msgspec.Struct):
-    """What became of a step.
+    """The result of a step.
 
     Attributes:
-        now: the time after it, in microseconds.
-        replies: those that have arrived. An error is an exception with the server's text.
-        failure: why the link is of no use any more.
+        now: the time after the step, in microseconds.
+        replies: the replies that have arrived. An error is an exception with the node's text.
+        failure: why the link can no longer be used.
         is_refusal: whether the failure is about a login, a certificate or a setting.
-        is_sent: whether a part of the commands may have left.
+        is_sent: whether a part of the commands may have been sent.
     """
 
     now: int = 0
