@@ -1,4 +1,4 @@
-"""Idle connections are probed, because their other machine may have failed."""
+"""Idle connections are probed, because the machine at the other end may have failed."""
 
 import socket
 import sys

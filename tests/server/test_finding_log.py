@@ -1,4 +1,4 @@
-"""What a node inside a program logs about its leader."""
+"""What an embedded node logs about its leader."""
 
 import asyncio
 

@@ -32,9 +32,9 @@ class BackupProgress(NamedTuple):
 
     Attributes:
         stage: `taking`, `checking` or `ready`.
-        done: bytes of this stage.
-        size: of the backup; 0 while that is not known.
-        last_index: of the last entry that it covers.
+        done: how many bytes this stage has processed.
+        size: the size of the backup; 0 while that is not known.
+        last_index: the index of the last entry that the backup covers.
     """
 
     stage: bytes
@@ -61,7 +61,7 @@ async def prepare_backup(
     timeout_s: float,
     on_progress: Callable[[BackupProgress], None] | None = None,
 ) -> BackupProgress:
-    """Has the node make a backup with every write acknowledged so far; returns when it is ready.
+    """Requests a backup with every write acknowledged so far; returns when it is ready.
 
     Args:
         channel: the backup belongs to this connection.

@@ -36,7 +36,7 @@ class RoundResult:
         self._statuses: dict[int, NodeStatus] = {}
 
     def update(self, statuses: Sequence[NodeStatus], leader: NodeStatus | None) -> None:
-        """Notes the present statuses."""
+        """Records the current statuses."""
         if leader is not None:
             self._members = leader.members
         self._statuses = {
@@ -59,7 +59,7 @@ class RoundResult:
 
     @property
     def is_final(self) -> bool:
-        """Whether all have a digest, and those that a majority contradicts are quarantined."""
+        """Whether all members have a digest, and all outvoted members are quarantined."""
         is_complete = len(self._digests) == len(self._members)
         return is_complete and self._quarantined.issuperset(self._outvoted)
 
@@ -107,7 +107,7 @@ class RoundResult:
         voters = [member.id for member in self._members if member.votes]
         serving = {digests[node] for node in voters if node in digests.keys() - self._quarantined}
         for digest, votes in Counter(digests[node] for node in voters if node in digests).items():
-            if 2 * votes > len(voters) and digest in serving:  # as the nodes judge
+            if 2 * votes > len(voters) and digest in serving:  # the nodes use this rule too
                 return [node for node in digests if digests[node] != digest]
         return []
 

@@ -15,12 +15,12 @@ class ExitStatus(enum.IntEnum):
     OUTCOME_UNKNOWN = 4
     """The write was executed once or not at all."""
     UNAVAILABLE = 5
-    """No server answered the read in time."""
+    """No node answered the read in time."""
     INTERRUPTED = 130
     """Ctrl-C, with the number that shells use for it."""
 
 
-class CommandFailure(Exception):  # noqa: N818 - it also reports answers that are no errors
+class CommandFailure(Exception):  # noqa: N818 - it also reports answers that are not errors
     """Ends the command.
 
     Args:

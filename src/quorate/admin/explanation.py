@@ -1,7 +1,7 @@
-"""Says from the statuses of nodes what is wrong with a cluster.
+"""Explains what is wrong with a cluster, from the statuses of its nodes.
 
 Each node reports its own findings. This module adds only what no single node can know: why there is
-no leader, which nodes are no members, and which cannot be reached from here.
+no leader, which nodes are not members, and which cannot be reached from here.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -14,7 +14,7 @@ from quorate.node.findings.summary import summarize
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _FAR_BEHIND_ENTRIES = 1000
-"""For a leader of an earlier release, which does not tell; steady load causes far fewer."""
+"""Used if the leader's release does not report lag. Steady load causes a far smaller lag."""
 _RECOVERY_ADVICE = (
     "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
     "data of one survivor"
@@ -31,7 +31,7 @@ def explanation(
     nodes report about each other counts for more than what this machine can reach.
 
     Args:
-        statuses: of the nodes that have answered.
+        statuses: the statuses of the nodes that have answered.
         errors: why the other nodes have not answered, by their client addresses.
     """
     if not statuses:
@@ -159,7 +159,7 @@ def _is_far_behind(member: MemberStatus, leader: NodeStatus) -> bool:
 
 
 def _activities(leader: NodeStatus) -> list[str]:
-    """Lists what is no fault and ends by itself, but should end before a node is stopped."""
+    """Lists normal activities that end by themselves, but should end before a node is stopped."""
     lines = [
         f"node {member.id} is far behind, and catching up"
         for member in leader.members
@@ -287,7 +287,7 @@ def _is_cut_off(
 
 
 def _is_member(status: NodeStatus, newest: NodeStatus) -> bool:
-    """Whether a node is the member of its number, and not another one or one without its data."""
+    """Whether a node is the member with its id, and has that member's data."""
     member = next((member for member in newest.members if member.id == status.id), None)
     if member is None:
         return False

@@ -1,4 +1,4 @@
-"""What an operator is told about a command that cannot be applied. It never shows a value."""
+"""Messages about a command that cannot be applied. They never show a value."""
 
 import contextlib
 import shlex
@@ -28,7 +28,7 @@ def describe_failure(place: Place, command: bytes, cause: str) -> str:
 
 
 def advice_of_node(error: ApplyError, data_dir: Path | str, node: int) -> str:
-    """Returns the last words of a node that has failed in a command."""
+    """Returns the final message of a node that has failed to apply a command."""
     return (
         f"{describe_failure(error.place, error.command, error.cause)}. It stands in the log at "
         f"index {error.place.entry}, position {error.place.position}, so this node may fail again "

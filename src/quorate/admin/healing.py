@@ -2,11 +2,11 @@
 
 1. The command removes the member. When that is committed, the other voters have every
    committed entry, so the node's log and vote are no longer needed.
-2. It orders the node to begin again. The node ends its server, moves its files into a folder,
+2. It orders the node to restart. The node stops its server, moves its files into a folder,
    and starts in the same process as with `--join` (`server.healing`).
 3. The command adds the node as `quorate member rejoin` does.
 
-The state of cluster and node reports which step is next, so the command can be repeated.
+The statuses of cluster and node show which step is next, so the command can be repeated.
 """
 
 from collections.abc import Callable
@@ -40,7 +40,7 @@ async def heal_member(
 
     Args:
         leader: the cluster's leader.
-        node: its number. If it is no member, it is looked for among the given servers.
+        node: the node's id. If it is not a member, it is looked for at the given addresses.
         force: whether to heal it although it is not quarantined.
         learner: whether it was a learner, if an earlier attempt has removed it.
         report: gets a line for the operator.
@@ -58,7 +58,7 @@ async def heal_member(
     if _has_old_data(found, member):
         _check_is_needed(found, force=force)
         _check_room(found, cluster)
-        await _check_obeys(leader, server, found)
+        await _check_supports_order(leader, server, found)
         if member is not None:
             await _wait_for_others(leader, node)
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
@@ -66,7 +66,7 @@ async def heal_member(
             report(f"if this is interrupted, repeat it with --servers {again}{role}")
             await carry_out(removal(member), leader)
         await _order_new_start(leader, server, found)
-    new = await check_new_node(server, leader, lambda complaint: report(f"waiting: {complaint}"))
+    new = await check_new_node(server, leader, lambda reason: report(f"waiting: {reason}"))
     await carry_out(addition(new, learner=is_learner), leader, watch)
     await _wait_until_serving(leader, server, node)
     return (
@@ -99,7 +99,7 @@ async def _find(leader: LeaderClient, node: int, cluster: NodeStatus) -> tuple[s
 
 
 def _has_old_data(found: NodeStatus, member: MemberStatus | None) -> bool:
-    """Whether no earlier attempt has had the node begin again."""
+    """Whether the node has not yet been restarted without data by an earlier attempt."""
     if found.quarantine is not None:
         return True
     return found.last_index > 0 if member is None else not member.is_promoting
@@ -126,8 +126,8 @@ def _check_room(found: NodeStatus, cluster: NodeStatus) -> None:
         )
 
 
-async def _check_obeys(leader: LeaderClient, server: str, found: NodeStatus) -> None:
-    """Sends the order early. A member answers that it was not removed yet."""
+async def _check_supports_order(leader: LeaderClient, server: str, found: NodeStatus) -> None:
+    """Checks that the node supports the order, which a member only declines as premature."""
     reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
     if reply is None:
         raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
@@ -140,8 +140,8 @@ async def _check_obeys(leader: LeaderClient, server: str, found: NodeStatus) -> 
 
 async def _wait_for_others(leader: LeaderClient, node: int) -> None:
     """Waits until the cluster can do without the node, and has a leader that it can trust."""
-    while complaint := _why_needed(await leader.status(), node):
-        await leader.pause(f"nothing was changed, because {complaint}", ExitStatus.NOT_EXECUTED)
+    while reason := _why_needed(await leader.status(), node):
+        await leader.pause(f"nothing was changed, because {reason}", ExitStatus.NOT_EXECUTED)
 
 
 def _why_needed(cluster: NodeStatus, node: int) -> str:
@@ -178,7 +178,7 @@ async def _order_new_start(leader: LeaderClient, server: str, old: NodeStatus) -
 
 
 async def _wait_until_serving(leader: LeaderClient, server: str, node: int) -> None:
-    """Waits until the node has applied what it has got: a voter has only stored it."""
+    """Waits until the node has applied its entries; to become a voter it only had to store them."""
     goal = (await leader.status()).commit_index
     while True:
         status = await leader.status_of(server)

@@ -1,4 +1,4 @@
-"""Finds the leader of a cluster over the network, and takes orders to it."""
+"""Finds the leader of a cluster over the network, and sends orders to it."""
 
 import asyncio
 from collections.abc import Sequence
@@ -28,9 +28,9 @@ from quorate.wire.resp_client import ReceivedReply
 _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
 _SILENCE_S = 2.0
-"""A command that takes longer tells the user what it is waiting for."""
+"""A command that takes longer reports what it is waiting for."""
 _STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
-"""A node of an earlier release does not pass this order on if it has a stamp."""
+"""The error with which a node of an earlier release refuses to relay a stamped level order."""
 
 
 class _LeaderRoute(NamedTuple):
@@ -39,7 +39,7 @@ class _LeaderRoute(NamedTuple):
     Attributes:
         server: the client address to connect to. It may differ from the one that the node
             announces, for example behind a tunnel.
-        member: the leader's id if this server has to forward the command; else None.
+        member: the leader's id if the node at that address has to relay the command; else None.
     """
 
     server: str
@@ -70,18 +70,18 @@ class LeaderClient:
 
     @property
     def given(self) -> tuple[str, ...]:
-        """The servers that the user has named."""
+        """The addresses that the user has given."""
         return self._given
 
-    async def status(self, *, complaint: str = "") -> NodeStatus:
+    async def status(self, *, timeout_message: str = "") -> NodeStatus:
         """Waits until there is a leader, and returns its status.
 
         Args:
-            complaint: the error message for a timeout after an order was given, when its outcome
-                is unknown. By default the message says that there is no leader.
+            timeout_message: the error message for a timeout after an order was given, when its
+                outcome is unknown. By default the message says that there is no leader.
 
         Raises:
-            CommandFailure: there is no leader in time, or the servers belong to several clusters.
+            CommandFailure: there is no leader in time, or the nodes belong to several clusters.
         """
         while True:
             statuses = await self._statuses()
@@ -89,8 +89,8 @@ class LeaderClient:
             leader = leader_among(statuses)
             if leader is not None:
                 return leader
-            if complaint:
-                await self.pause(complaint, ExitStatus.OUTCOME_UNKNOWN)
+            if timeout_message:
+                await self.pause(timeout_message, ExitStatus.OUTCOME_UNKNOWN)
             else:
                 missing = f"no leader found at {', '.join(self._servers)}"
                 await self.pause(
@@ -98,7 +98,7 @@ class LeaderClient:
                 )
 
     async def read_status_of(self, server: str) -> NodeStatus:
-        """Returns the status of one server.
+        """Returns the status of one node.
 
         Raises:
             NoAnswerError: it does not answer soon.
@@ -106,11 +106,11 @@ class LeaderClient:
         return await read_status(server, timeout_s=self._answer_timeout_s, access=self._access)
 
     async def status_of(self, server: str) -> NodeStatus | None:
-        """Returns the status of one server; None if it does not answer soon."""
+        """Returns the status of one node; None if it does not answer soon."""
         return await ask_status(server, timeout_s=self._answer_timeout_s, access=self._access)
 
     async def ask_node(self, server: str, *arguments: bytes) -> ReceivedReply:
-        """Sends a command to one server; returns None if it does not answer soon."""
+        """Sends a command to one node; returns None if it does not answer soon."""
         try:
             return await ask(
                 server, *arguments, timeout_s=self._answer_timeout_s, access=self._access
@@ -121,9 +121,9 @@ class LeaderClient:
             return None
 
     async def _statuses(self) -> list[NodeStatus]:
-        """Asks the last known leader; if it no longer leads, asks all known servers.
+        """Asks the last known leader; if it no longer leads, asks all known nodes.
 
-        While the leader answers, no time is lost on servers that hang.
+        While the leader answers, no time is lost on nodes that hang.
         """
         if self._leader is not None:
             leader_alone = only_cluster(self._cluster, [await self._status_over(self._leader)])
@@ -154,7 +154,7 @@ class LeaderClient:
         return statuses
 
     def _stay_with_cluster(self, given: Sequence[NodeStatus | None]) -> None:
-        """Learns the cluster from the given servers. An order is never repeated in another."""
+        """Learns the cluster from the given nodes, so that no order goes to another cluster."""
         known, found = self._cluster, common_cluster(given)
         if known is not None and found is not None and not known.matches(found):
             raise CommandFailure(
@@ -170,15 +170,15 @@ class LeaderClient:
             route.server, timeout_s=self._answer_timeout_s, access=self._access, member=route.member
         )
 
-    async def pause(self, complaint: str, status: ExitStatus = ExitStatus.FAILED) -> None:
+    async def pause(self, timeout_message: str, status: ExitStatus = ExitStatus.FAILED) -> None:
         """Waits briefly before the next attempt.
 
         Raises:
-            CommandFailure: the time is up; it has this complaint and exit status.
+            CommandFailure: the time is up. The failure has this message and exit status.
         """
         await asyncio.sleep(min(_PAUSE_S, self._remaining_s))
         if self._remaining_s == 0:
-            raise CommandFailure(complaint, status)
+            raise CommandFailure(timeout_message, status)
 
     def _learn_servers(self, statuses: Sequence[NodeStatus]) -> None:
         for status in statuses:
@@ -188,7 +188,7 @@ class LeaderClient:
 
     @property
     def has_waited(self) -> bool:
-        """Whether it is time to tell the user what the command is waiting for."""
+        """Whether the command has taken long enough to report what it is waiting for."""
         return self._timeout_s - self._remaining_s >= _SILENCE_S
 
     @property
@@ -204,8 +204,8 @@ class LeaderClient:
 
     async def observe(self, order: LeaderOrder, earlier: set[Receipt]) -> NodeStatus:
         """Waits until there is a leader, and returns its status."""
-        complaint = self._unconfirmed(order) if may_take_effect(earlier) else ""
-        return await self.status(complaint=complaint)
+        timeout_message = self._unconfirmed(order) if may_take_effect(earlier) else ""
+        return await self.status(timeout_message=timeout_message)
 
     async def pause_order(self, order: LeaderOrder) -> None:
         """Waits briefly before the next attempt, or raises `CommandFailure` if the time is up."""

@@ -24,7 +24,7 @@ _RESTART_GRACE_S = 3.0
 
 
 async def rejoin_member(leader: LeaderClient, new: NodeStatus, *, force: bool, watch: Watch) -> str:
-    """Gives a node the place of the member with its id; returns a line that says what it is now.
+    """Replaces a member by the new node with its id; returns a line about the node's role.
 
     Args:
         leader: the cluster's leader.
@@ -116,9 +116,9 @@ def _has_majority_without(status: NodeStatus, node: int) -> bool:
 async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
     """Checks that the member that `new` is to replace is not running.
 
-    The member is asked itself. It may be out of reach from here, so the leader's status counts too.
-    But the leader reports a member as in touch for a short time after its process has ended; so the
-    member counts as running only if the leader hears from it again.
+    The member is asked directly. It may be out of reach from here, so the leader's status counts
+    too. But the leader reports a member as in touch for a short time after its process has ended;
+    so the member counts as running only if the leader hears from it again.
 
     Raises:
         CommandFailure: the member is running, so `new` was probably started with a wrong id.

@@ -21,7 +21,7 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
     """Returns what is wrong and what to do; None if the node may be added, or is a member.
 
     A node that already has a log is refused even if its cluster id is the same. If its log ended
-    with the same index and term as the leader's, Raft would take the two for the same log.
+    with the same index and term as the leader's, Raft would treat the two logs as equal.
 
     Args:
         new: the status of the node.
@@ -63,7 +63,7 @@ async def _wait_for_node(
     server: str, leader: LeaderClient, on_wait: Callable[[str], None]
 ) -> NodeStatus:
     """Waits until the node at this address answers; the user may still have to start it."""
-    complaint, has_told = "", False
+    reason, has_reported = "", False
     while True:
         try:
             return await leader.read_status_of(server)
@@ -74,12 +74,12 @@ async def _wait_for_node(
             if isinstance(error, UncheckedLoginError) and not is_late:
                 raise CommandFailure(f"{error}. {_ONLY_DEFAULT}") from error
             # The last attempts have little time. If they time out, that says nothing new.
-            if not complaint or not is_late:
-                complaint = f"{error}{START_ADVICE}"
-        if not has_told and leader.has_waited:
-            on_wait(complaint)
-            has_told = True
-        await leader.pause(complaint)
+            if not reason or not is_late:
+                reason = f"{error}{START_ADVICE}"
+        if not has_reported and leader.has_waited:
+            on_wait(reason)
+            has_reported = True
+        await leader.pause(reason)
 
 
 def _check_addresses(new: NodeStatus, status: NodeStatus) -> None:

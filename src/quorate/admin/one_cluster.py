@@ -21,7 +21,7 @@ _ANSWER_TIMEOUT_S = 0.5
 
 
 def common_cluster(given: Iterable[NodeStatus | None]) -> ClusterIdentity | None:
-    """Returns the cluster that the given servers belong to; None if none has answered.
+    """Returns the cluster that the given nodes belong to; None if none has answered.
 
     Raises:
         CommandFailure: they belong to several clusters.
@@ -37,10 +37,10 @@ def only_cluster(
 
 
 def check_one_cluster(servers: Sequence[str], access: Access) -> tuple[str, ...]:
-    """Raises `CommandFailure` if servers of several clusters answer. It needs no permission.
+    """Raises `CommandFailure` if nodes of several clusters answer. It needs no permission.
 
     Returns:
-        The servers in the order in which to try them. Those that have not answered come last: they
+        The addresses in the order in which to try them. Silent nodes come last: they
         may hang, or belong to another cluster.
     """
 
@@ -68,7 +68,7 @@ async def _ask_cluster(server: str, access: Access) -> ClusterIdentity | None:
 
 
 def _common(clusters: Mapping[str, ClusterIdentity]) -> ClusterIdentity | None:
-    """Takes the clusters by the descriptions of their nodes."""
+    """Returns the one cluster of all nodes; the keys describe the nodes for the error message."""
     if all(one.matches(other) for one, other in combinations(clusters.values(), 2)):
         return max(clusters.values(), key=lambda cluster: cluster.identity, default=None)
     shown = {(each.cluster_id, each.identity): node for node, each in clusters.items()}

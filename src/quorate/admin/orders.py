@@ -24,11 +24,11 @@ class LeaderOrder(msgspec.Struct, frozen=True):
     """A command for the leader, and how to recognize its effect.
 
     Attributes:
-        arguments: of the command, without the stamp.
+        arguments: the arguments of the command, without the stamp.
         is_done: whether a status shows the effect.
-        member: the member that the order is about. A later member with that number is left alone.
+        member: the member that the order is about. A later member with that id is left alone.
         command: the name of the command.
-        check_with: what shows the effect to the operator, in case the order is not confirmed.
+        check_with: the command with which the operator can check an unconfirmed order.
     """
 
     arguments: tuple[str | int, ...]
@@ -120,10 +120,10 @@ def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> 
 
 
 def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> LeaderOrder:
-    """Removes a member, but no later one with its number.
+    """Removes a member, but no later one with its id.
 
     Args:
-        member: as a status has described it.
+        member: the member, from a status.
         force: whether to remove it even if the others have no majority that can be reached.
         new_data_id: the data id of the node that replaces the member, if there is one. If it is a
             member already, an earlier attempt has removed the old one.

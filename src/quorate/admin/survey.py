@@ -17,7 +17,7 @@ class Survey(NamedTuple):
     """The status of a cluster's nodes.
 
     Attributes:
-        statuses: of the nodes that have answered, ordered by id.
+        statuses: the statuses of the nodes that have answered, ordered by id.
         errors: why this machine cannot reach the other nodes, by their addresses.
     """
 
@@ -28,8 +28,8 @@ class Survey(NamedTuple):
 async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) -> Survey:
     """Asks the given nodes and all members that they know.
 
-    Statuses are told apart by data id, not by node number: a member that has lost its data, or was
-    replaced, shares its number with another node.
+    Statuses are told apart by data id, not by node id: a member that has lost its data, or was
+    replaced, shares its id with another node.
 
     Args:
         servers: client addresses.
@@ -73,7 +73,7 @@ def _missing(found: Mapping[str, NodeStatus]) -> list[MemberStatus]:
 async def ask_through(
     servers: Sequence[str], members: Sequence[int], *, timeout_s: float, access: Access
 ) -> list[NodeStatus]:
-    """Has each of the servers ask each of the members for its status; returns the answers."""
+    """Asks each member for its status through each of the addresses; returns the answers."""
     statuses = await asyncio.gather(
         *(
             ask_status(server, timeout_s=timeout_s, member=member, access=access)
@@ -88,7 +88,7 @@ Answer = NodeStatus | NoAnswerError
 
 
 async def ask_each(servers: Sequence[str], *, timeout_s: float, access: Access) -> list[Answer]:
-    """Returns the status of each server, or why there is none."""
+    """Returns the status of each node, or why there is none."""
 
     async def answer(server: str) -> Answer:
         try:
@@ -104,7 +104,7 @@ def statuses_in(answers: Sequence[Answer]) -> list[NodeStatus | None]:
 
 
 def check_admitted(answers: Sequence[Answer]) -> None:
-    """Raises `CommandFailure` if a server refuses this client, and none lets it in."""
+    """Raises `CommandFailure` if a node refuses this client, and no node admits it."""
     refusals = [answer for answer in answers if isinstance(answer, AccessRefusedError)]
     if refusals and not any(statuses_in(answers)):
         raise CommandFailure(with_advice(refusals[0]))

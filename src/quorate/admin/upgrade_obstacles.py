@@ -1,6 +1,6 @@
-"""Says from two surveys of a cluster why it would be unsafe to stop a node now.
+"""Finds out from two surveys of a cluster why it would be unsafe to stop a node now.
 
-One survey cannot tell whether a follower keeps up: under steady writes it always lacks a few
+One survey cannot show whether a follower keeps up: under steady writes it always lacks a few
 entries. So each voter has to have what the leader had at an earlier survey.
 """
 
@@ -20,7 +20,7 @@ class MemberState(NamedTuple):
     """A member of the cluster at the later survey.
 
     Attributes:
-        member: as the leader knows it; without a leader, as the best informed node does.
+        member: the leader's record of it; without a leader, that of the best informed node.
         status: its own answer; None if there is none.
         problem: why the cluster cannot rely on it, in a few words; empty if it can.
     """
@@ -37,7 +37,7 @@ def same_leader(earlier: Survey, later: Survey) -> bool:
 
 
 def member_states(earlier: Survey, later: Survey) -> list[MemberState]:
-    """Describes all members, in the order of their numbers."""
+    """Describes all members, in the order of their ids."""
     leader = leader_among(later.statuses)
     informed = leader or max(
         later.statuses, key=lambda s: (len(s.members) > 0, s.configuration_index), default=None
@@ -47,7 +47,7 @@ def member_states(earlier: Survey, later: Survey) -> list[MemberState]:
     for member in sorted(informed.members if informed else (), key=lambda member: member.id):
         status = next((each for each in later.statuses if _is_of(member, each)), None)
         if status is not None:
-            problem = _trouble(member, status, leader, goal)
+            problem = _problem_of(member, status, leader, goal)
         elif any(each.id == member.id for each in later.statuses):
             problem = "has lost its data"
         else:
@@ -62,7 +62,7 @@ def _is_of(member: MemberStatus, status: NodeStatus) -> bool:
     return status.id == member.id and has_its_data
 
 
-def _trouble(
+def _problem_of(
     member: MemberStatus, status: NodeStatus, leader: NodeStatus | None, goal: NodeStatus | None
 ) -> str:
     if finding := _against_failover(status):
@@ -88,13 +88,13 @@ def _lag(member: MemberStatus, status: NodeStatus, goal: NodeStatus) -> str:
 
 
 def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
-    """Lists what speaks against the next step.
+    """Lists the reasons not to take the next step.
 
     Every voter but the stopped one is needed, even where a majority would remain without it: else
     a script would go on to the next node although the last one has not come back.
 
     Args:
-        earlier: a survey a moment before `later`.
+        earlier: a survey from shortly before `later`.
         later: the present state.
         stopped: the member that is to be stopped; None if the step stops none.
     """
@@ -107,7 +107,7 @@ def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
         return [f"node {leader.id} has only just become the leader"]
     states = member_states(earlier, later)
     needed = [state for state in states if state.member.votes and state.member.id != stopped]
-    found = [describe_error(state, later) for state in needed if state.problem]
+    found = [describe_problem(state, later) for state in needed if state.problem]
     if leader.commit_index < goal.last_index:
         found.append(f"the leader has not committed its entry {goal.last_index}: {_EXPLAIN}")
     found += _changes_under_way(leader)
@@ -119,7 +119,7 @@ def obstacles(earlier: Survey, later: Survey, stopped: int | None) -> list[str]:
 def sort_findings(
     states: Sequence[MemberState], stopped: int | None
 ) -> tuple[list[str], list[str]]:
-    """Returns the members' findings that speak against the next step, and the other ones."""
+    """Returns the members' findings that block the next step, and the other ones."""
     blocking = []
     others: dict[int, list[FindingStatus]] = {}
     for member, status, _ in states:
@@ -135,7 +135,7 @@ def _against_failover(status: NodeStatus) -> FindingStatus | None:
     return next((each for each in findings_of(status) if each.prevents_failover), None)
 
 
-def describe_error(state: MemberState, seen: Survey) -> str:
+def describe_problem(state: MemberState, seen: Survey) -> str:
     """Says what is wrong with a member, and what to do."""
     member = state.member
     text = f"node {member.id} {state.problem}"

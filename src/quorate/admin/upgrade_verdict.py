@@ -11,7 +11,7 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey
 from quorate.admin.upgrade_obstacles import (
     MemberState,
-    describe_error,
+    describe_problem,
     member_states,
     obstacles,
     sort_findings,
@@ -24,7 +24,7 @@ Step = Literal["restart", "raise-level", "done", "other-release"]
 
 
 class Release(NamedTuple):
-    """The release that the nodes are to get: that of this program."""
+    """The target of the upgrade: the release of this program."""
 
     version: str
     levels: Levels
@@ -34,11 +34,11 @@ class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
     """One member, as `quorate upgrade --check` lists it.
 
     Attributes:
-        id: its number.
+        id: the member's id.
         role: `leader`, `voter` or `learner`.
         client_address: where clients reach it.
-        version: of its release; None if it has not answered.
-        latest_level: the latest level that it offers; None if it has not answered.
+        version: the version of its release; None if it has not answered.
+        latest_level: the latest feature level that it offers; None if it has not answered.
         release: `earlier`, `this` or `later`, compared with this program; None without an answer.
         state: `ready`, or what is wrong with it.
     """
@@ -57,14 +57,14 @@ class UpgradeVerdict(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_safe: whether the step may be taken now.
-        step: the next one; None if that depends on a member that does not answer. With
+        step: the next step; None if that depends on a member that does not answer. With
             `other-release`, this program cannot upgrade the cluster.
         node: the member to restart, if that is the step.
         obstacles: why the step is not safe.
         notes: what to know before the step.
-        findings: what else is wrong, and does not speak against the step.
-        level: of the cluster; None if no node has answered.
-        members: in the order of their numbers.
+        findings: what else is wrong, but does not block the step.
+        level: the cluster's feature level; None if no node has answered.
+        members: all members, in the order of their ids.
     """
 
     is_safe: bool
@@ -83,9 +83,9 @@ def judge(
     """Judges the next step, or the restart of one member.
 
     Args:
-        earlier: a survey a moment before `later`.
+        earlier: a survey from shortly before `later`.
         later: the present state.
-        release: that the nodes are to get.
+        release: the target of the upgrade.
         node: the member to restart, whatever release it has; None to choose the step.
 
     Raises:
@@ -145,7 +145,7 @@ def _report(state: MemberState, leader: NodeStatus | None, release: Release) -> 
 
 
 def _compare(status: NodeStatus, release: Release) -> str:
-    """The level and its draft count first: many commits have one version."""
+    """Compares the feature level and its draft first, because many commits share a version."""
     known = status.draft_level or status.latest_level
     its = (known, status.draft or math.inf, _numbers(status.version))
     own = (release.levels.highest, release.levels.draft or math.inf, _numbers(release.version))
@@ -191,9 +191,9 @@ def _other_draft(states: Sequence[MemberState], release: Release) -> list[str]:
 
 
 def _next_node(members: Sequence[MemberReport]) -> int | None:
-    """The leader comes last, so that the cluster changes its leader only once.
+    """Chooses the next node to restart: the leader last, so that the leader changes only once.
 
-    A voter in problem comes first: no other can be stopped while that lasts.
+    A voter with a problem comes first, because no other voter can be stopped meanwhile.
     """
     waiting = [member for member in members if member.release == "earlier"]
     waiting.sort(key=lambda m: (m.role == "leader", m.state == "ready", m.role == "learner"))
@@ -215,12 +215,12 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
 def _unconfirmed(
     states: Sequence[MemberState], seen: Survey, members: Sequence[MemberReport]
 ) -> list[str]:
-    """The level is raised only when the leader has heard that all offer it, learners included."""
+    """Lists the members, learners included, from which the leader has no offer of the level."""
     level = offered_level(members)
     found = []
     for state, member in zip(states, members, strict=True):
         if state.problem:
-            found.append(describe_error(state, seen))
+            found.append(describe_problem(state, seen))
         elif member.latest_level != level:
             found.append(
                 f"node {member.id} does not offer level {level}, which is a draft: start all "

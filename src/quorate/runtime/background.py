@@ -17,7 +17,7 @@ READ_AHEAD = 8
 
 
 def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
-    """Starts a thread. Those of an executor are waited for at the exit, even if they hang."""
+    """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
     future: Future[ResultT] = Future()
     future.set_running_or_notify_cancel()
 
@@ -32,7 +32,7 @@ def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
 
 
 def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":
-    """Begins some work at once. If the future is cancelled, the work goes on."""
+    """Starts work in a thread at once. Cancelling the future does not stop the work."""
     return asyncio.wrap_future(_start(work))
 
 

@@ -1,4 +1,4 @@
-"""The only clock of a running server."""
+"""The clocks that a running node reads."""
 
 import time
 from typing import Final
@@ -13,7 +13,7 @@ def monotonic_us() -> int:
 
 
 def wall_clock_ms() -> int:
-    """Returns what this machine's clock shows, in milliseconds since 1970."""
+    """Returns this machine's Unix time, in milliseconds."""
     return time.time_ns() // 1_000_000
 
 

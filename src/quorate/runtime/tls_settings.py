@@ -29,7 +29,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         directory: has the files that are not named: `ca.crt`, `node-ID.crt`, `node-ID.key`, and
             maybe `ca.crl`.
-        ca: the certificates of the trusted authorities.
+        ca: the certificates of the trusted certificate authorities.
         cert: the node's certificate, followed by those of intermediate authorities.
         key: its private key.
         crl: a list of revoked certificates from each authority.

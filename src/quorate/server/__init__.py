@@ -1,1 +1,1 @@
-"""A server process: sockets, disk, clock and signals around a node. Begin with `driver`."""
+"""A server process: sockets, disk, clock and signals around a node. Start with `driver`."""

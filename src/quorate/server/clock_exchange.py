@@ -17,7 +17,7 @@ READ_PERIOD_S = 0.5
 
 @contextlib.contextmanager
 def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
-    """Lets a node notice when a clock is set while it runs."""
+    """Reads the clocks periodically, so that the node notices when one of them is set."""
     links.on_clock_message = partial(_receive, node)
     with running_tasks(_keep_asking(node, links)):
         yield

@@ -20,26 +20,26 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses, directory and settings of one node.
 
     Attributes:
-        node: its id.
-        data_dir: its data directory.
+        node: the node's id.
+        data_dir: the node's data directory.
         client_address: where clients connect to it, `HOST:PORT`; empty for an embedded node.
-        peer_address: where other servers connect to it, `HOST:PORT`.
+        peer_address: where other nodes connect to it, `HOST:PORT`.
         listen_client: where it listens for clients, each `HOST:PORT`; `client_address` if empty.
-        listen_peer: where it listens for other servers; `peer_address` if empty.
+        listen_peer: where it listens for other nodes; `peer_address` if empty.
         listen_http: where it listens for HTTP; nowhere if empty.
         members: all members of a new cluster, this one included. If the data directory exists, its
-            log names the members, and these only add addresses at which they may be.
-        initialize: the id of a new cluster, of which this node is made a member if it has no data.
-        join: client addresses of nodes of an existing cluster, `HOST:PORT`. This node is made one
-            of that cluster if it has no data.
+            log names the members, and this list only adds addresses to try.
+        initialize: the id of a new cluster, which this node helps to found if it has no data.
+        join: client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data
+            takes its cluster id from them.
         rejoins: a new cluster begins only with all members, and the server ends with
             `ClusterExistsError` whenever the cluster turns out to exist without it.
-            `cli.serve.rejoining` does the rest.
+            `cli.serve.rejoining` then joins that cluster.
         settings: limits and timeouts.
         tls: None for plain text.
-        exposure: what other machines can reach without protection, for a warning; empty if nothing.
+        exposure: the warning about ports that are open without protection; empty if none is.
         archive: None for no archive.
-        memory: what the process may use; `settings` are within that.
+        memory: how much the process may use; `settings` already fit into it.
         next_start: reads the options again; None if they come from no command line.
     """
 
@@ -67,14 +67,14 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         return not self.client_address
 
     def access(self, tls: NodeTls | None) -> Access:
-        """Returns how this node logs in at other nodes, with the password that its file has now."""
+        """Returns this node's login at other nodes, with the password that is in its file now."""
         present = None if self.next_start is None else self.next_start.admin_password
         password = present or self.settings.admin_password
         return Access(password=password, tls=None if tls is None else tls.as_client())
 
     @property
     def segment_size(self) -> int:
-        """Bytes of each new segment of the log."""
+        """The size of each new log segment, in bytes."""
         bound = self.settings.snapshots.max_raft_state
         return DEFAULT_SEGMENT_SIZE if bound == NEVER else segment_size_for(bound)
 

@@ -6,11 +6,11 @@ class StartError(Exception):
 
 
 class ClusterExistsError(StartError):
-    """The node has no data and was to begin a cluster, but a member says that it exists."""
+    """The node has no data and was to found a cluster, but that cluster exists already."""
 
 
 class HealingOrderedError(Exception):
-    """The server has ended, to begin again without data (`server.healing`).
+    """The server has stopped in order to restart without data (`server.healing`).
 
     Attributes:
         servers: the client addresses of the other members.

@@ -1,16 +1,16 @@
-"""Asks other nodes for their status, for a node without data, and times a founding.
+"""How a node without data founds a new cluster, or finds the cluster that it is to join.
 
 `node.cluster.founding` decides from the hellos of the members whether a new cluster begins. This
-module tells it when the time limit is over. It also ends a node that has no place in the cluster
-that exists, with an error that says what to do. For that it asks the members for their status: once
-before a directory is made, and then for as long as the log is empty, because after a power failure
-none of them may run yet.
+module reports when the time limit has passed. If the cluster exists already and does not know this
+node, the module stops the node with an error that says what to do. To find out, it asks the members
+for their status: once before it creates a directory, and then for as long as the log is empty,
+because after a power failure the members may start later.
 
-A member that refuses this node's password or TLS may know that the cluster exists. Before a
-directory is made, that ends the start. Later the time limit does not end until that member answers
-or has stopped.
+A member that refuses this node's password or TLS may know that the cluster exists. Before the
+directory exists, such a refusal aborts the start. Afterwards it suspends the time limit until that
+member answers or has stopped.
 
-A node that is to join an existing cluster asks as long as it takes: the cluster may start later.
+A node that joins an existing cluster keeps asking, because that cluster may start later.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ log = logging.getLogger("quorate")
 
 
 def has_data(data_dir: str, environment: ServerEnvironment) -> bool:
-    """Tells whether a directory is that of a node. Writes nothing."""
+    """Whether a directory holds the data of a node. Writes nothing."""
     try:
         with environment.open_disk(data_dir, create=False) as disk:
             return has_identity(disk)
@@ -68,10 +68,10 @@ class Inquiry:
     """Asks the other members of a new cluster whether it exists.
 
     Args:
-        cluster_id: of the new cluster.
+        cluster_id: the id of the new cluster.
         node: this node, which has no data.
         members: the members of the new cluster.
-        data_id: of this node's directory; empty if there is none yet.
+        data_id: the id of this node's directory; empty if there is none yet.
         access: returns how to log in at the members.
     """
 
@@ -93,7 +93,7 @@ class Inquiry:
 
     @property
     def doubt(self) -> str:
-        """Why the answers do not tell; empty unless a member refuses this node."""
+        """Why it is unknown whether the cluster exists; empty unless a member refuses this node."""
         return _doubt(self._cluster_id, self._refusals) if self._refusals else ""
 
     async def ask(self) -> None:
@@ -120,7 +120,7 @@ class Inquiry:
 async def check_is_new(
     config: ServerConfig, environment: ServerEnvironment, access: Callable[[], Access]
 ) -> None:
-    """Raises `StartError` if the cluster that is to be made exists already, or may exist.
+    """Raises `StartError` if the cluster to be founded exists already, or may exist.
 
     This node does not listen yet, so new nodes that start together do not wait for each other.
     """
@@ -140,15 +140,15 @@ async def attend_founding(
     patience_s: float,
     inquiry: Inquiry | None = None,
 ) -> None:
-    """Lets an empty node review its founding, and logs what it waits for, until it has data.
+    """Drives the founding until the node has data, and logs what the node is waiting for.
 
     Args:
-        running: the node.
-        patience_s: after which a majority is enough; may be infinite.
+        running: a node, which may have data already.
+        patience_s: how long to wait for all members before a majority is enough; may be infinite.
         inquiry: None if the members have no port for clients.
 
     Raises:
-        StartError: see `Inquiry.ask`.
+        StartError: the cluster exists without this node, or a member belongs to another cluster.
     """
     founding, identity = running.node.founding, running.store.identity
     now = asyncio.get_running_loop().time
@@ -156,7 +156,7 @@ async def attend_founding(
     log_at = began_at + _LOG_WAIT_AFTER_S
     doubt, origin = "", founding.origin
     while not founding.has_data:
-        # Decided before asking: this machine may stand still until the others have started.
+        # Decided before asking: this machine may be paused until the others have started.
         has_waited = now() >= began_at + patience_s
         if inquiry is not None:
             await inquiry.ask()
@@ -219,7 +219,9 @@ async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> 
         # Without a leader, or after many failures, a wrong password is not checked.
         if isinstance(error, AccessRefusedError | UncheckedLoginError):
             refusals[server] = str(error)
-        elif isinstance(error.__cause__, ConnectionRefusedError):  # silence may be a slowed login
+        elif isinstance(
+            error.__cause__, ConnectionRefusedError
+        ):  # a timeout may be a throttled login
             refusals.pop(server, None)
         return None
     refusals.pop(server, None)

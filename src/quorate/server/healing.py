@@ -1,10 +1,10 @@
-"""A node's part in `quorate member heal`: it begins again without data, as a joining node.
+"""A node's part in `quorate member heal`: it restarts without data, as a joining node.
 
 The server starts again in the same process, so healing needs no supervisor and no login. Before
 that, the files of the data directory are moved into a folder in it.
 
-The folder has a name of its own until all is done, so the next start completes the work after a
-crash. The quarantine's mark is moved last: as long as it is there, the other files are old ones.
+The folder has a temporary name until the move is complete, so the next start can finish it after a
+crash. The quarantine mark is moved last: while it is in place, the other files are the old ones.
 """
 
 import gc
@@ -52,10 +52,10 @@ def run_healable(
             servers = order.servers
         else:
             return
-        # The server's handler is gone, and process 1 of a container has no default one.
+        # The server's signal handler is gone, and process 1 of a container has no default one.
         signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit())
         _open_and_set_aside(config, environment)
-        gc.unfreeze()  # the memory may not hold the data twice
+        gc.unfreeze()  # free the old data: two copies may not fit into memory
         gc.collect()
         settings = msgspec.structs.replace(config.settings, resets_admin=False)
         config = msgspec.structs.replace(config, join=servers, settings=settings)
@@ -71,18 +71,18 @@ def is_unfinished(data_dir: str) -> bool:
     """Whether `set_aside` was interrupted in this directory."""
     try:
         return (Path(data_dir) / _UNFINISHED).is_dir()
-    except OSError:  # the server says what is wrong with the directory
+    except OSError:  # the server reports what is wrong with the directory
         return False
 
 
 def set_aside(disk: Disk, *, segment_size: int) -> str:
-    """Does or completes the work; returns where the old files are."""
+    """Moves the node's files into a new folder, or finishes such a move; returns the folder."""
     if _UNFINISHED not in disk.names() and MARK_NAME not in disk.names():
         save_quarantine(disk, Quarantine("an operator took its data for wrong"))
     with DirectoryDisk(disk.location(_UNFINISHED), create=True) as old:
         if MARK_NAME in disk.names():
             # The users stay, so that the node asks for the same logins while it has no data.
-            # What it knows of its archive stays, so that a loss or a gap is still reported.
+            # Its record of the archive stays, so that a loss or a gap is still reported.
             stay = {MARK_NAME, USERS_NAME, ARCHIVE_MEMORY_NAME}
             files = [name for name in disk.names() if Path(disk.location(name)).is_file()]
             _move([name for name in files if name not in stay], disk, old)

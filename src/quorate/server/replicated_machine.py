@@ -1,7 +1,7 @@
 """Runs a user's own state machine on several nodes, inside the user's process.
 
-Each node is a whole Quorate server without a port for clients: the same Raft, log, snapshots and
-sessions. Calls come from this process.
+Each node is a complete Quorate node, with Raft, log, snapshots and sessions, but without a client
+port. Calls come from this process.
 """
 
 import asyncio
@@ -62,14 +62,14 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             await counter.apply(b"5")
 
     Args:
-        new_machine: makes the machine in its first state; usually its class.
-        node: id of this node.
+        new_machine: creates the machine in its initial state; usually its class.
+        node: the id of this node.
         members: the address `HOST:PORT` of every node, this one included, by id. It is the same on
             all nodes.
         directory: keeps this node's data. Never start two nodes on copies of one directory.
-        cluster: name of the cluster. Nodes of clusters with different names refuse each other.
+        cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
         settings: limits and timeouts.
-        tls: certificates, by which the nodes prove themselves and encrypt; None for plain text.
+        tls: the certificates that authenticate and encrypt the links; None for plain text.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         return reply
 
     async def query(self, query: QueryT) -> ResultT:
-        """Answers a question from a state that has every command finished before this call.
+        """Answers a query from a state that includes every command finished before this call.
 
         Raises:
             UnavailableError: there was no leader in time.
@@ -219,7 +219,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(self._config.settings.stop_timeout_s):
                         await driver.leave()
-        finally:  # also if the program does not want to wait for that
+        finally:  # also if the program cancels the wait
             self._driver, self._is_leaving = None, False
             self._client.end(OutcomeUnknownError("the node was stopped"))
 
@@ -249,7 +249,7 @@ def _as_bytes(data: bytes | bytearray | memoryview) -> bytes:
 
 
 class _Machine(Generic[QueryT, ResultT]):
-    """A user's machine. An error in `query` concerns its caller alone, and not the node."""
+    """A user's machine. An error in `query` goes to the caller, and does not stop the node."""
 
     def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
         self._machine = machine
@@ -291,7 +291,7 @@ class _LocalClient:
     Attributes:
         waiting: one future for each call without a reply, in order.
         failure: why the node does not run any more.
-        disconnect: set while the node stops, which waits a while for clients that stay connected.
+        disconnect: closes the connection. Set during a stop, which would otherwise wait for that.
     """
 
     def __init__(self) -> None:
@@ -310,7 +310,7 @@ class _LocalClient:
     # ------------------------------------------------------------------ as a `ClientConnection`
 
     def send(self, data: bytes) -> None:
-        """Answers calls."""
+        """Completes the oldest calls with these replies."""
         for reply in self._parser.receive(data):
             future = self.waiting.popleft()
             if not future.done():  # else the call was cancelled
@@ -322,7 +322,7 @@ class _LocalClient:
         return 0
 
     def close_when_sent(self) -> None:
-        """Ends the calls that the node has not answered."""
+        """Fails the calls that the node has not answered."""
         self.end(OutcomeUnknownError("the node has ended the connection"))
         if self.disconnect is not None:
             asyncio.get_running_loop().call_soon(self.disconnect)

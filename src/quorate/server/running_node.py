@@ -39,7 +39,7 @@ log = logging.getLogger("quorate")
 def initialize_store(
     config: ServerConfig, disk: Disk, tls: NodeTls | None, cluster_id: str
 ) -> None:
-    """Makes an empty directory that of a node: a first member, or one that will be added."""
+    """Initializes an empty directory for a founding member, or for a node that will be added."""
     if tls is not None:
         tls.set_cluster(cluster_id)
     Store.initialize(
@@ -56,7 +56,7 @@ def open_store(config: ServerConfig, disk: Disk, tls: NodeTls | None) -> Store:
     """Opens the node's directory.
 
     Raises:
-        CertificateError: the certificate is not that of this node in the directory's cluster.
+        CertificateError: the certificate is for another node or cluster than the directory.
         StartError: the directory belongs to another node or cluster.
     """
     # Checked first, because opening the store writes: it counts the start.
@@ -71,7 +71,7 @@ class RunningNode:
     """A node on the running event loop. Call `start`, `driver.leave`, `stop` and `close` in turn.
 
     Args:
-        config: of the node.
+        config: the node's addresses and settings.
         service: what the node replicates.
         store: from `open_store`; the caller closes it after this node.
         peers: the sockets on which the node listens for other nodes.
@@ -83,7 +83,7 @@ class RunningNode:
     Attributes:
         node: the node without I/O.
         links: its connections to other nodes.
-        driver: carries out what the node wants, and has its clients.
+        driver: performs the node's I/O, and holds its clients.
     """
 
     def __init__(
@@ -162,7 +162,7 @@ class RunningNode:
         await self.links.close()
 
     def close(self) -> None:
-        """Waits for the writes that have begun, and ends the threads."""
+        """Waits for the writes in progress, and stops the threads."""
         self._threads.close()
 
     def other_servers(self) -> tuple[str, ...]:

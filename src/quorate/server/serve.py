@@ -69,7 +69,7 @@ def run_server(config: ServerConfig, environment: ServerEnvironment) -> None:
     Raises:
         CannotListenError: it cannot listen on its addresses. Nothing was written.
         CertificateError: its files for TLS cannot be used. Nothing was written.
-        HealingOrderedError: an operator wants the node to begin again without data.
+        HealingOrderedError: an operator has ordered the node to restart without data.
         LuaDiffersError: scripts would give other results here. Nothing was written.
         StartError: its configuration or environment is wrong. Nothing was written.
         StorageError: the data directory cannot be used, or failed while the server ran. Everything
@@ -203,7 +203,7 @@ class _Server:
         log.info("node %d has stopped", config.node)
 
     def _inquiring_for_members(self, running: RunningNode) -> AbstractContextManager[None]:
-        """Keeps the list of members up to date that the certificates of peers are compared with."""
+        """Refreshes the list of members against which the certificates of peers are checked."""
         if self._tls is None:
             return contextlib.nullcontext()
         config, links, raft = self._config, running.links, running.node.raft
@@ -212,7 +212,7 @@ class _Server:
             return sorted({*config.join, *running.other_servers()} - {config.client_address})
 
         if not raft.configuration.members:
-            links.has_unknown_host.set()  # before the leader is refused
+            links.has_unknown_host.set()  # ask now, or the leader's link would be refused
         cluster_id = running.store.identity.cluster_id
         return running_tasks(inquire_when_needed(links, cluster_id, servers, self._access))
 

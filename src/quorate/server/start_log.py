@@ -15,7 +15,7 @@ log = logging.getLogger("quorate")
 
 
 def log_warnings(config: ServerConfig, store: Store) -> None:
-    """Logs what is unsafe, was repaired, or is slow."""
+    """Logs unprotected ports, repairs of the data directory, and slow checksums."""
     if config.exposure:
         log.warning("--insecure: %s", config.exposure)
     for warning in store.warnings:

@@ -1,4 +1,4 @@
-"""What a server does beside its node: it checks its files and writes the archive."""
+"""The background work of a server: it checks its files and writes the archive."""
 
 from quorate.protocol.status import ArchiveStatus, FileProblem
 from quorate.server.archiving.archiver import Archiver
@@ -30,7 +30,7 @@ class Upkeep:
             self._archiver.start()
 
     async def stop_archiving(self, *, writes_rest: bool) -> None:
-        """Ends the work, after a short attempt to archive the last entries if that is wanted."""
+        """Stops archiving; with `writes_rest`, after a short attempt to write the last entries."""
         if self._archiver is not None:
             await self._archiver.stop(writes_rest=writes_rest)
         await self._keeper.stop()

@@ -1,4 +1,4 @@
-"""The HTTP port of a node with TLS, certificates of clients, and users."""
+"""The HTTP port of a node with TLS, client certificates, and users."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""A click through the page in a real browser."""
+"""A click through the web console in a real browser."""
 
 import asyncio
 import subprocess

@@ -1,4 +1,4 @@
-"""HTTP on real sockets, with a route of the test: framing, limits, and errors."""
+"""HTTP on real sockets, with a handler made for the test: framing, limits, and errors."""
 
 import asyncio
 import contextlib

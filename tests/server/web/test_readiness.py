@@ -1,4 +1,4 @@
-"""`/livez` and `/readyz` through the life of a node."""
+"""`/livez` and `/readyz` from the start of a node to its stop."""
 
 from contextlib import ExitStack
 

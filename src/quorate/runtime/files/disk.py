@@ -26,7 +26,7 @@ from quorate.storage.errors import (
 
 _ZEROS = bytes(1024 * 1024)
 _CANNOT_ALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
-"""With these errors a file system says that it cannot preallocate. Written zeros do it too."""
+"""With these errors a file system says that it cannot preallocate. Writing zeros works instead."""
 
 if sys.platform == "darwin":
 
@@ -43,7 +43,7 @@ else:
     _sync_data = os.fdatasync
 
     def _allocate(descriptor: int, offset: int, length: int) -> bool:
-        """Takes the space at once, in one piece if possible; returns whether it could."""
+        """Allocates the space at once, in one piece if possible; returns whether it could."""
         try:
             os.posix_fallocate(descriptor, offset, length)
         except OSError as error:
@@ -137,7 +137,7 @@ class DirectoryDisk:
     Raises:
         DirectoryInUseError: another process, or another part of this one, has it open.
         NoDataError: it does not exist.
-        DirectoryAccessError: it is no directory, or this user may not use it.
+        DirectoryAccessError: it is not a directory, or this user may not use it.
     """
 
     def __init__(
@@ -230,7 +230,7 @@ def _make_directory(path: Path) -> None:
 
 @contextlib.contextmanager
 def _translated(location: str, action: str) -> Iterator[None]:
-    """Turns an error of the system into the typed error that it means."""
+    """Turns an `OSError` into the matching `StorageError`."""
     try:
         yield
     except OSError as error:

@@ -3,7 +3,7 @@
 import errno
 import os
 
-_LACKING = (
+_UNSUPPORTED = (
     "This file system lacks what the data need, locks and a true sync, as some network and "
     "user-space file systems do: choose a directory on a local disk"
 )
@@ -27,10 +27,10 @@ _ADVICE = {
     errno.EMFILE: "Raise the limit on open files of this process (`ulimit -n`, LimitNOFILE= in a "
     "unit file)",
     errno.ENFILE: "Raise the limit on open files of this machine (`sysctl fs.file-max`)",
-    errno.ENOLCK: _LACKING,
-    errno.ENOSYS: _LACKING,
-    errno.EOPNOTSUPP: _LACKING,
-    errno.EINVAL: _LACKING,
+    errno.ENOLCK: _UNSUPPORTED,
+    errno.ENOSYS: _UNSUPPORTED,
+    errno.EOPNOTSUPP: _UNSUPPORTED,
+    errno.EINVAL: _UNSUPPORTED,
     errno.ESTALE: _GONE,
     errno.ENOTCONN: _GONE,
     errno.ETIMEDOUT: _GONE,
@@ -38,7 +38,7 @@ _ADVICE = {
 
 
 def advice_on(error: OSError) -> str | None:
-    """Returns what an operator can do; None if the error does not tell."""
+    """Returns what an operator can do; None if there is no advice for this error."""
     advice = _ADVICE.get(error.errno or 0)
     return None if advice is None else advice.format(user=os.geteuid())
 

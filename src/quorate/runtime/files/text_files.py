@@ -1,6 +1,6 @@
 """Reads text files as editors, Windows and spreadsheets save them.
 
-A byte-order mark tells the encoding; without one it is UTF-8, whatever the locale is. All line
+A byte-order mark determines the encoding; without one it is UTF-8, whatever the locale is. All line
 endings are understood, and a Ctrl-Z at the end, which some programs write, is left out.
 """
 
@@ -22,7 +22,7 @@ _CTRL_Z = "\x1a"
 
 
 class TextError(ValueError):
-    """A line is no text.
+    """A line is not valid text.
 
     Args:
         line: its number, from 1.
@@ -39,7 +39,7 @@ def read_text(path: Path) -> str:
     r"""Returns the text of a file, with `\n` between its lines.
 
     Raises:
-        TextError: it is no text.
+        TextError: it is not valid text.
         OSError: it cannot be read.
     """
     with path.open("rb") as file:
@@ -50,7 +50,7 @@ def text_lines(file: BinaryIO) -> Iterator[str]:
     """Returns the lines of an open file, without their line endings.
 
     Raises:
-        TextError: a line is no text.
+        TextError: a line is not valid text.
     """
     for number, line in enumerate(_split(file), start=1):
         try:

@@ -1,7 +1,7 @@
 """Connects to the first address of a host that answers.
 
 A name may have several addresses, of both families, and some may not answer. They are tried as in
-RFC 8305 ("Happy Eyeballs"): the two families alternate, and each attempt starts a moment after the
+RFC 8305 ("Happy Eyeballs"): the two families alternate, and each attempt starts shortly after the
 one before it, or as soon as that has failed. All attempts go on until one has connected.
 """
 
@@ -41,17 +41,17 @@ async def connect(address: Address, *, timeout_s: float) -> socket.socket:
 
 
 async def connect_to(found: HostAddresses, port: int, *, deadline_s: float) -> socket.socket:
-    """Does the same for known addresses, until a time of the event loop."""
+    """Connects to one of the known addresses, with a deadline in the event loop's time."""
     loop = asyncio.get_running_loop()
     with contextlib.closing(_Race(found, port, loop.time(), deadline_s)) as race:
-        has_news = asyncio.Event()
-        loop.add_reader(race.fileno(), has_news.set)
+        attempt_ended = asyncio.Event()
+        loop.add_reader(race.fileno(), attempt_ended.set)
         try:
             while (connected := race.advance(loop.time())) is None:
-                has_news.clear()
+                attempt_ended.clear()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout_at(race.next_turn_s):
-                        await has_news.wait()
+                        await attempt_ended.wait()
         finally:
             loop.remove_reader(race.fileno())
     return connected
@@ -136,7 +136,7 @@ class _Race:
     def _settle(
         self, attempt: socket.socket, address: HostAddress, number: int
     ) -> socket.socket | None:
-        """Returns the socket if it has connected, which the error number of the attempt tells."""
+        """Handles the error number of an attempt; returns the socket if it has connected."""
         if number == 0:
             return attempt
         if number == errno.EINPROGRESS:
@@ -153,14 +153,16 @@ class _Race:
     def _failure(self) -> OSError:
         """Returns the errors of all attempts as one."""
         unanswered = TimeoutError("no answer in time")
-        errors = {place: self._errors.get(place, unanswered) for place in self._found.addresses}
-        reasons = {place.text: error.strerror or str(error) for place, error in errors.items()}
+        errors = {
+            address: self._errors.get(address, unanswered) for address in self._found.addresses
+        }
+        reasons = {address.text: error.strerror or str(error) for address, error in errors.items()}
         if self._found.problem:
-            places = ", ".join(f"{place}: {reason}" for place, reason in reasons.items())
-            return OSError(f"{self._found.problem}; where it was last, {places}")
+            details = ", ".join(f"{address}: {reason}" for address, reason in reasons.items())
+            return OSError(f"{self._found.problem}; where it was last, {details}")
         if len(set(reasons.values())) == 1:
             return errors[self._found.addresses[0]]
-        return OSError(", ".join(f"{place}: {reason}" for place, reason in reasons.items()))
+        return OSError(", ".join(f"{address}: {reason}" for address, reason in reasons.items()))
 
 
 def alternate_families(addresses: Sequence[HostAddress]) -> list[HostAddress]:

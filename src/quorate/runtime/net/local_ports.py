@@ -16,7 +16,7 @@ _reserved: deque[socket.socket] = deque()
 
 
 def is_free(port: int) -> bool:
-    """Tells whether a server could listen on this port now.
+    """Whether a server could listen on this port now.
 
     This only binds. A socket that listens, even for an instant, would keep the server that owns the
     port from binding it.
@@ -31,7 +31,7 @@ def is_free(port: int) -> bool:
 
 
 def becomes_free(port: int, *, within_s: float) -> bool:
-    """Tells whether a server can listen on this port within a time limit."""
+    """Whether a server can listen on this port within a time limit."""
     give_up_at = time.monotonic() + within_s
     while not is_free(port):
         if time.monotonic() >= give_up_at:

@@ -89,7 +89,7 @@ async def find(host: str, *, timeout_s: float, seen_at: str = "") -> HostAddress
 
 
 def find_blocking(host: str, *, timeout_s: float) -> HostAddresses:
-    """As `find`, for a thread without an event loop."""
+    """Like `find`, for a thread without an event loop."""
     if is_literal(host):
         return HostAddresses(_literal_addresses(host))
     look_up = _names.look_up(host)
@@ -194,14 +194,14 @@ def _ask_system(host: str, flags: int = 0) -> tuple[HostAddress, ...]:
     except ValueError as error:  # such as "a..b"
         raise HostNotFoundError("no host has such a name") from error
     addresses = [
-        HostAddress(family, str(place[0]), int(place[3]) if len(place) == 4 else 0)
-        for family, _type, _protocol, _name, place in found
+        HostAddress(family, str(sockaddr[0]), int(sockaddr[3]) if len(sockaddr) == 4 else 0)
+        for family, _type, _protocol, _name, sockaddr in found
     ]
     return tuple(dict.fromkeys(addresses))
 
 
 def is_literal(host: str) -> bool:
-    """Tells whether a host is an address, which needs no look-up."""
+    """Whether a host is an address, which needs no look-up."""
     try:
         ipaddress.ip_address(host)
     except ValueError:

@@ -1,11 +1,11 @@
-"""What the system can tell about a TCP connection, and do for it: keepalive and unsent data.
+"""Keepalive and unsent data of TCP connections.
 
 Keepalive: both ends of a connection probe it while it is idle. Firewalls, address translators and
 load balancers forget connections that are idle for some minutes (350 s at Amazon, 240 s at Azure),
 and then drop their packets. Probes prevent that, and end a connection to a machine that has failed.
 
 Unsent data: a socket takes megabytes at once, which a slow line carries for minutes. Meanwhile the
-only sign of progress is that the system keeps fewer bytes for repetition.
+only sign of progress is that the system keeps fewer bytes for retransmission.
 """
 
 import contextlib
@@ -27,14 +27,14 @@ if sys.platform == "darwin":
     _SO_NWRITE = 0x1024  # sys/socket.h; Python has no name for it
 
     def unacknowledged_bytes(connection: socket.socket) -> int:
-        """Returns how many bytes the system still has to send or repeat."""
+        """Returns how many bytes the system still has to send or retransmit."""
         return connection.getsockopt(socket.SOL_SOCKET, _SO_NWRITE)
 
 else:
     _IDLE = socket.TCP_KEEPIDLE
 
     def unacknowledged_bytes(connection: socket.socket) -> int:
-        """Returns how many bytes the system still has to send or repeat."""
+        """Returns how many bytes the system still has to send or retransmit."""
         return _ask(connection, termios.TIOCOUTQ)  # tcp(7) calls it SIOCOUTQ
 
 
@@ -55,10 +55,10 @@ def keep_alive(
     interval_s: int = KEEPALIVE_INTERVAL_S,
     probes: int = KEEPALIVE_PROBES,
 ) -> None:
-    """Has the system probe an idle connection, and end it if the probes are not answered.
+    """Makes the system probe an idle connection, and end it if the probes are not answered.
 
     On Linux a busy connection ends too, when sent data is not acknowledged for the same time.
-    Otherwise the system would repeat it for a quarter of an hour.
+    Otherwise the system would retransmit it for a quarter of an hour.
 
     On Linux connections inherit these options from the listening socket (`tcp(7)`).
 
@@ -78,7 +78,7 @@ def keep_alive(
 
 
 def acknowledge_now(connection: socket.socket) -> None:
-    """Has Linux acknowledge received data at once, not with an answer or after 40 ms."""
+    """Makes Linux acknowledge received data at once, not with an answer or after 40 ms."""
     if sys.platform == "linux":
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
@@ -96,7 +96,7 @@ class SentBytes:
         self._sent += size
 
     def have_moved(self, *, waiting: int) -> bool:
-        """Tells whether more bytes have been acknowledged since the last call.
+        """Returns whether more bytes have been acknowledged since the last call.
 
         Args:
             waiting: counted bytes that the socket has not taken yet.
@@ -107,9 +107,9 @@ class SentBytes:
 
 
 def drop_unacknowledged(connection: socket.socket) -> None:
-    """Has the system drop unacknowledged data when the connection is closed.
+    """Makes the system drop unacknowledged data when the connection is closed.
 
-    Otherwise that would go on filling a slow line, beside the next connection, which repeats it.
+    Otherwise the old data would compete on a slow line with the next connection, which resends it.
     """
     with contextlib.suppress(OSError):  # the connection has ended already
         if unacknowledged_bytes(connection):

@@ -1,1 +1,1 @@
-"""The places where an archive is kept: a folder, or a bucket of S3. Begin with `location`."""
+"""Where an archive is kept: a folder, or an S3 bucket. Start with `location`."""

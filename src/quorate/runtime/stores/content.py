@@ -1,4 +1,4 @@
-"""Reads what a store is to write, in pieces."""
+"""Reads the content of a new object in pieces."""
 
 from collections.abc import Iterator
 

@@ -1,8 +1,8 @@
 """An `ObjectStore` in a folder, which other processes and machines may share, also over NFS.
 
-An object is a file. It is written under a temporary name, synced, and renamed. Temporary files lie
-in the top folder of the object's name (`one/` for `one/two/three`): that folder has few entries, so
-the files that a crash has left are found without a walk through the whole store.
+An object is a file. It is written under a temporary name, synced, and renamed. Temporary files are
+kept in the top folder of the object's name (`one/` for `one/two/three`): that folder has few
+entries, so the files that a crash has left are found without a walk through the whole store.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ _PIECE_BYTES = 1024 * 1024
 _MAX_UNSYNCED_PIECES = 16
 """A node's log may be on the same disk, and its syncs would wait behind a long one."""
 _MAX_ATTEMPTS = 100
-"""How often `put` makes a folder that a concurrent `remove` takes away again."""
+"""How often `put` creates a folder again that a concurrent `remove` has deleted."""
 _TEMPORARY = ".partial-"
 _FILE_MODE = 0o640  # as in a data directory
 _FOLDER_MODE = 0o750
@@ -114,9 +114,9 @@ class FolderStore:
         return self._root / name
 
     def _entries(self, folder: str, after: str) -> list[str]:
-        """The whole names of what is in a folder, sorted, without most that lie before `after`.
+        """Returns the full names in a folder, sorted, skipping most that sort before `after`.
 
-        Those of folders end with a slash. So they sort like the names below them: `a-b`, `a/`.
+        Names of folders end with a slash, so they sort like the names below them: `a-b`, `a/`.
         """
         path = self._root / folder
         with _translated("list", path):
@@ -151,7 +151,7 @@ class FolderStore:
             return True
 
     def _sweep_if_due(self, folder: Path, new_file: int) -> None:
-        """Removes abandoned temporary files. A failure of this does not concern the caller."""
+        """Removes abandoned temporary files. Failures are ignored."""
         now_s = time.monotonic()
         if now_s < self._next_sweep_s.get(folder, now_s):
             return
@@ -190,7 +190,7 @@ def _create(path: Path) -> int:
 
 
 def _write(descriptor: int, content: Readable, path: Path) -> None:
-    """Writes and syncs the content. Errors of the content are not the store's, and pass."""
+    """Writes and syncs the content. Errors of the content's source are raised unchanged."""
     for count, piece in enumerate(pieces_of(content, _PIECE_BYTES, location=str(path)), 1):
         with _translated("write", path):
             rest = memoryview(piece)

@@ -1,4 +1,4 @@
-"""An `ObjectStore` in a bucket of S3, or of a server that speaks its protocol.
+"""An `ObjectStore` in a bucket of S3 or of a compatible server.
 
 Each request runs in the caller's thread. The transfer manager of boto3 is not used, because its
 threads would keep a stopping process alive.
@@ -41,7 +41,7 @@ _PERMISSIONS = {
 
 
 class _ObjectBytes(NamedTuple):
-    """Bytes of an object, with its version, and the header `Content-Range` if they are a part."""
+    """Bytes of an object, with its version and, for a range, the header `Content-Range`."""
 
     data: bytes
     etag: str
@@ -242,7 +242,7 @@ class _BufferedObject:
     """A `Readable` for one thread. It reads ahead, because each request is slow.
 
     Args:
-        size: of the object.
+        size: the size of the object.
         beginning: its first bytes, as many as are known.
         fetch: returns exactly the bytes from its first argument up to its second.
     """

@@ -57,7 +57,7 @@ class LazyClient:
 
 
 def content_md5(data: bytes) -> str:
-    """The header `Content-MD5`: the checksum that all servers of S3 know."""
+    """The header `Content-MD5`: the checksum that all S3 servers support."""
     return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
 
 
@@ -74,7 +74,7 @@ def _new_session() -> boto3.Session:
 
 
 def _variable(name: str) -> str | None:
-    """Without the line break at the end that a value from a file often has."""
+    """Reads a variable, without the trailing line break that a value from a file often has."""
     return os.environ.get(name, "").strip() or None
 
 
@@ -108,7 +108,7 @@ def _follow_no_redirect(context: dict[str, Any], **_: object) -> None:
 
 
 def _replace_crc_with_md5(request: AWSRequest, **_: object) -> None:
-    """No setting does this for `DeleteObjects`, and MinIO before 2025 insists on the MD5."""
+    """MinIO before 2025 requires an MD5 for `DeleteObjects`, and no setting selects one."""
     for name in list(request.headers):
         if name.lower().startswith(("x-amz-checksum-", "x-amz-sdk-checksum-")):
             del request.headers[name]
@@ -121,7 +121,7 @@ def _send_small_body_at_once(request: AWSRequest, **_: object) -> None:
 
 
 def _parse_date(value: str | float) -> object:
-    """With the general parser of botocore alone, dates take most of the time of a listing."""
+    """Tries a fast parser first; with botocore's own, dates take most of a listing's time."""
     if isinstance(value, str) and value.endswith("Z"):
         with contextlib.suppress(ValueError):
             return datetime.fromisoformat(value)

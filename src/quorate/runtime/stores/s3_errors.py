@@ -69,7 +69,7 @@ _BY_CODE = {
     "XMinioAdminBucketQuotaExceeded": _FULL,
     "XMinioStorageFull": _FULL,
 }
-_BY_TYPE = (  # a subclass stands before its base
+_BY_TYPE = (  # a subclass comes before its base
     (
         exceptions.NoCredentialsError,
         f"there are no credentials. {_SET_KEYS}, or AWS_PROFILE, or give this machine a role",

@@ -33,7 +33,7 @@ from quorate.wire.peer_certificate import node_uri
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 365
 _CLOCK_SKEW = timedelta(hours=1)
-"""A new certificate is valid on a machine with a clock that is behind by this."""
+"""A new certificate is also valid on a machine whose clock is this far behind."""
 _PEM = serialization.Encoding.PEM
 _MAX_COMMON_NAME = 64
 _REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
@@ -125,7 +125,7 @@ class CertificateAuthority:
         days: float = CERTIFICATE_DAYS,
         now: datetime | None = None,
     ) -> Issued:
-        """Makes NAME.crt. Without hosts and URIs it is for a client, and proves no node."""
+        """Makes NAME.crt. Without hosts and URIs it is for a client, and identifies no node."""
         names = [*map(x509.UniformResourceIdentifier, uris), *dict.fromkeys(map(_host, hosts))]
         key = self.directory / f"{name}.key"
         if not key.exists():
@@ -275,7 +275,7 @@ def _builder(
 
 
 def _name(text: str) -> x509.Name:
-    """Returns a subject. It has a blank, so that no library takes it for the name of a host."""
+    """Returns a subject. It contains a space, so that no library mistakes it for a host name."""
     common_name = f"Quorate {text}"[:_MAX_COMMON_NAME]
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 

@@ -1,4 +1,4 @@
-"""Tells which of a node's certificates it depends on, and from when on their end is a finding."""
+"""Determines which certificates a node depends on, and when to warn that they expire."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
@@ -14,7 +14,7 @@ from quorate.runtime.tls_settings import TlsFiles
 _LAST_SHARE = 5
 """Agents renew with a third or a quarter of the lifetime left, so the last fifth is overdue."""
 _LONGEST_AUTOMATIC = timedelta(days=3)
-"""A certificate of `quorate cert` that lasts longer is taken to be renewed by hand."""
+"""A certificate of `quorate cert` that lasts longer is assumed to be renewed by hand."""
 _OWN_AUTHORITY = "CN=Quorate authority "
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -44,8 +44,8 @@ def _describe(
 ) -> Iterator[CertificateStatus]:
     chain = _chain(presented, trusted)
     for file, certificates in ((files.cert, presented), (files.ca, trusted)):
-        for place, held in enumerate(certificates):
-            kind = "node" if certificates is presented and place == 0 else "authority"
+        for position, held in enumerate(certificates):
+            kind = "node" if certificates is presented and position == 0 else "authority"
             period = held.not_valid_before_utc, held.not_valid_after_utc
             yield _status(kind, held.subject, held.issuer, file, period, is_needed=held in chain)
     # OpenSSL checks only the node's own certificate, by the newest list of its issuer.
@@ -99,7 +99,7 @@ def _status(
     return CertificateStatus(
         kind,
         name.rfc4514_string(),
-        str(file).encode(errors="replace").decode(),  # JSON has no room for other bytes
+        str(file).encode(errors="replace").decode(),  # JSON needs valid UTF-8
         expires_ms=int(period[1].timestamp()) * 1000,
         warning_ms=min(warning_ms, EXPIRY_WARNING_MS),
         is_needed=is_needed,

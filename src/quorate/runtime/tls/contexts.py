@@ -19,7 +19,7 @@ _DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
 
 
 class TlsContexts(NamedTuple):
-    """All that follows from one reading of the files.
+    """The contexts and facts from one reading of the files.
 
     Attributes:
         from_clients: accepts clients.
@@ -57,7 +57,7 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
         from_clients.verify_mode = ssl.CERT_NONE
     from_browsers = _context(files, is_server=True)
     from_browsers.verify_mode = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
-    own = _meet_itself(TlsSession(to_peers), TlsSession(from_peers), files)
+    own = _handshake_with_itself(TlsSession(to_peers), TlsSession(from_peers), files)
     statuses = certificate_statuses(
         files, presented, trusted, revocations, authenticates_clients=authenticates_clients
     )
@@ -77,7 +77,7 @@ def _context(files: TlsFiles, *, is_server: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
-    # An intermediate authority can be trusted without all else that its root has signed.
+    # An intermediate authority can be trusted without trusting its root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
@@ -109,7 +109,7 @@ def _load_key(context: ssl.SSLContext, files: TlsFiles) -> None:
         raise CertificateError(problem) from error
 
 
-def _meet_itself(client: TlsSession, server: TlsSession, files: TlsFiles) -> Certificate:
+def _handshake_with_itself(client: TlsSession, server: TlsSession, files: TlsFiles) -> Certificate:
     """Returns the node's certificate as other nodes see it, after a handshake in memory."""
     try:
         while not (client.is_established and server.is_established):

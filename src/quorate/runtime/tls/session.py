@@ -29,7 +29,7 @@ class TlsSession:
     """One end of a connection. After an `ssl.SSLError`, send `take_output` and close it.
 
     Args:
-        context: of a server or of a client.
+        context: a server's or a client's TLS context.
         server_hostname: the name that a client expects in the certificate.
 
     Attributes:
@@ -47,7 +47,7 @@ class TlsSession:
         self._bytes_without_data = 0
 
     def shake_hands(self, data: bytes) -> bool:
-        """Goes on with the handshake; returns `is_established`. Later data waits for `decrypt`."""
+        """Continues the handshake; returns `is_established`. Later data waits for `decrypt`."""
         self._incoming.write(data)
         try:
             self._tls.do_handshake()
@@ -57,7 +57,7 @@ class TlsSession:
         return True
 
     def take_output(self) -> bytes:
-        """Returns the next bytes of the handshake, or the alert that tells of an error."""
+        """Returns the next bytes of the handshake, or the alert that reports an error."""
         return self._outgoing.read()
 
     @property
@@ -117,7 +117,7 @@ class TlsSession:
         return self._outgoing.read()
 
     def finish(self) -> bytes:
-        """Returns the bytes that tell the other side that nothing more follows; only once."""
+        """Returns the closing alert for the other side; later calls return nothing."""
         with contextlib.suppress(ssl.SSLError):  # its answer is not awaited
             self._tls.unwrap()
         return self._outgoing.read()

@@ -2,8 +2,8 @@
 
 One node *writes*, once a second. The others *stand by*: they list the archive every few seconds,
 and begin to write if it still lacks entries that they had before the wait. A writer that finds
-pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed, and
-the leader may be of a release that knows no archive.
+pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed. The
+writer need not be the leader, which may run a release without archives.
 """
 
 import asyncio
@@ -39,10 +39,10 @@ class Archiver:
     """Keeps the archive up to date with one node, between `start` and `stop`.
 
     Args:
-        settings: of the archive.
-        node: its log is read and held.
+        settings: the options of the archive.
+        node: the node whose log is copied, and held until it is copied.
         store: its data directory.
-        keeper: has its memory of the archive.
+        keeper: holds the node's record of the archive.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class Archiver:
         self._task.add_done_callback(report_failure)
 
     async def stop(self, *, writes_rest: bool) -> None:
-        """Ends the work, after a short attempt to archive the last entries if that is wanted."""
+        """Stops archiving; with `writes_rest`, after a short attempt to write the last entries."""
         self._task.cancel()
         if writes_rest and self._is_member and self._is_behind:
             with contextlib.suppress(TimeoutError):
@@ -103,7 +103,7 @@ class Archiver:
     async def _run(self) -> None:
         while not self._is_quarantined:
             if not self._is_member or not (self._log.has_listed or self._knows_writers):
-                if self._raft.leader is None:  # then the store is not to blame for a lag
+                if self._raft.leader is None:  # this lag is not caused by the store
                     self._complete_at_s = _now_s()
                 await asyncio.sleep(_POLL_S)
             elif await self._rounds.run(self._round()):
@@ -132,7 +132,7 @@ class Archiver:
             if self._rounds.error:  # the writer had its time during the pause after the failure
                 await self._list()
             elif copier.logged_index >= min(due, copier.view.last_index):
-                # Otherwise the writer has gone on behind entries that it did not have.
+                # Otherwise the writer has skipped entries that it did not have.
                 await asyncio.sleep(self._patience_s)
                 await self._list()
             if copier.logged_index < due:

@@ -13,7 +13,7 @@ class Attempts:
     """The attempts at one kind of work.
 
     Args:
-        work: see `ArchiveStatus.failed_work`.
+        work: the name of the work, for `ArchiveStatus.failed_work`.
 
     Attributes:
         error: why the last attempt has failed; empty if it has not.

@@ -16,22 +16,22 @@ from quorate.runtime.clock import monotonic_us
 from quorate.server.archiving.loss_watch import LossWatch
 
 PIECE_BYTES = 4 * 1024 * 1024
-"""A piece has no more, unless it is a single entry."""
+"""The largest size of a piece, unless it is a single entry."""
 MAX_HOLD_FOR_LOST_BYTES = 128 * 1024 * 1024
 """An archive that has disappeared may never come back, so `--archive-hold never` does not apply."""
 _PAUSE_PER_PIECE_US = 100_000
-"""Between two listings of all pieces after the newest snapshot, so that these cost little."""
+"""The pause between two listings of all pieces after the newest snapshot grows by this much."""
 
 
 class LogCopier:
     """Compares the log of one node with the archive. One of its coroutines runs at a time.
 
-    They raise `ArchiveError`.
+    The coroutines raise `ArchiveError`.
 
     Attributes:
-        archive: of the node's cluster.
-        writer: the node, in the names of objects.
-        clock: for the dates of level 1.
+        archive: the archive of the node's cluster.
+        writer: what identifies this node in the names of objects.
+        clock: supplies Unix times for the entries of feature level 1, which have none.
         view: what is known of the archive.
         is_writer: whether this node writes; `list` clears it if another one does.
     """
@@ -66,7 +66,7 @@ class LogCopier:
 
     @property
     def logged_index(self) -> int:
-        """Up to where the archive has what it needs of this node's log."""
+        """The index up to which the archive needs nothing more from this node's log."""
         return self.view.logged_index(log_start=self._raft.log_start.index)
 
     @property
@@ -76,7 +76,7 @@ class LogCopier:
 
     @property
     def has_full_piece(self) -> bool:
-        """Whether so much is not archived that waiting for more would only use up the hold."""
+        """Whether a full piece is ready, so that waiting would only make the held log grow."""
         return self._raft.has_committed_more_than(PIECE_BYTES, after=self.logged_index)
 
     async def list(self) -> None:
@@ -96,7 +96,7 @@ class LogCopier:
             last, self._labelled_as = view.last_piece, None
             self.is_writer = self._raft.is_leader if last is None else last.writer == self.writer
         else:
-            # Of two writers that are equally far, the one with the lesser name goes on.
+            # Of two writers that are equally far, the one with the smaller name continues.
             writers = {p.writer for p in listing.pieces if p.last > self._logged_at_listing}
             if self.logged_index > logged_before or any(each < self.writer for each in writers):
                 self.is_writer = False
@@ -120,7 +120,7 @@ class LogCopier:
         )
 
     async def add_label(self) -> None:
-        """Writes origin, label and marker if they may be missing. That tests a standby's rights."""
+        """Writes origin, label and marker if they may be missing; also tests a standby's access."""
         origin = self._overview.read_origin()
         if origin == self._labelled_as:
             return
@@ -147,7 +147,7 @@ class LogCopier:
             self._hold_log()
 
     def _hold_log(self) -> None:
-        """Keeps what the archive lacks, and what a share that is not mounted will lack."""
+        """Holds the entries that the archive lacks, or will lack when a lost share is back."""
         after, lost_after = self.logged_index, self._losses.lost_after
         if lost_after is not None and self._replica.raft_state_bytes <= self._hold_for_lost_bytes:
             after = min(after, max(lost_after, self._raft.log_start.index))
@@ -156,7 +156,8 @@ class LogCopier:
     async def _compare_histories(self) -> None:
         """Compares the latest entry that the archive and the node both have.
 
-        The names of writers cannot tell a copy of a data directory from the original.
+        A copy of a data directory has the same writer name as the original, so names are not
+        enough.
         """
         raft, piece = self._raft, self.view.last_piece
         index = 0 if piece is None else min(piece.last, raft.commit_index)

@@ -17,9 +17,9 @@ from quorate.server.archiving.settings import FIRST_RECHECK_S, IDLE_LISTING_S
 
 
 class LossWatch:
-    """One of its coroutines runs at a time. They raise `ArchiveError`.
+    """Watches one archive. Its coroutines run one at a time, and raise `ArchiveError`.
 
-    An acknowledgement may change the memory while they wait.
+    An operator's acknowledgement may change the memory while a coroutine waits.
     """
 
     def __init__(self, archive: Archive, keeper: MemoryKeeper, *, keep_ms: int | None) -> None:
@@ -44,7 +44,7 @@ class LossWatch:
         return None if loss is None else loss.reached
 
     async def add_marker(self) -> None:
-        """Writes the object that tells this archive from one that is begun again in its place."""
+        """Writes the object that distinguishes this archive from a later one in its place."""
         marker = self._keeper.memory.marker or MARKERS + secrets.token_hex(8)
         await in_background(partial(self._archive.add_marker, marker))
         self._keeper.update(replace(self._keeper.memory, marker=marker))
@@ -60,7 +60,7 @@ class LossWatch:
         return True
 
     async def check_witnesses(self) -> None:
-        """Notes a loss if a witness is gone."""
+        """Records a loss if a witness, an object that was seen before, is gone."""
         loss = await in_background(
             partial(find_loss, self._archive, self._keeper.memory, keep_ms=self._keep_ms)
         )
@@ -82,7 +82,7 @@ class LossWatch:
             self._keeper.update(self._keeper.memory.with_gaps(remaining))
 
     async def follow(self, view: ArchiveView) -> None:
-        """Notes the archive's progress. A snapshot may have bridged a gap.
+        """Records the archive's progress. A snapshot may have bridged a gap.
 
         The archive also goes back, if a piece after its newest snapshot is removed.
         """

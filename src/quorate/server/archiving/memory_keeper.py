@@ -1,4 +1,4 @@
-"""Keeps a node's memory of its archive (`archive.memory`) on the disk; takes acknowledgements."""
+"""Stores what a node remembers of its archive (`archive.memory`), and handles acknowledgements."""
 
 import asyncio
 import contextlib
@@ -16,7 +16,7 @@ from quorate.storage.disk import Disk
 from quorate.storage.errors import StorageError
 
 SAVE_S = 60.0
-"""How often mere progress is saved. Older witnesses do nearly as well as the latest ones."""
+"""How often ordinary progress is saved. Older witnesses do nearly as well as the latest ones."""
 _FINAL_SAVE_TIMEOUT_S = 2.0
 
 log = logging.getLogger("quorate")
@@ -29,7 +29,7 @@ class MemoryKeeper:
         disk: the data directory.
 
     Attributes:
-        former_location: of an archive that the node no longer writes; else empty.
+        former_location: the location of an archive that the node no longer writes; else empty.
     """
 
     def __init__(self, disk: Disk) -> None:
@@ -46,7 +46,7 @@ class MemoryKeeper:
         self._task: asyncio.Task[None]
 
     def use_location(self, location: str) -> None:
-        """Notes that the node archives. Another location than before is the operator's choice."""
+        """Records where the node archives. A changed location is taken as intended, not a loss."""
         self.former_location = ""
         if self._memory is None or self._memory.location != location:
             if self._memory is not None:

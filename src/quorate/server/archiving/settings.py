@@ -5,13 +5,13 @@ from dataclasses import dataclass
 from quorate.archive.object_store import ObjectStore
 
 WRITE_S = 1.0
-"""Between two writes of the writer."""
+"""The time between two writes of the writer."""
 STANDBY_S = 5.0
 """How long another node leaves entries to the writer, at least; also the pause after a failure."""
 WRITER_LISTING_S = 10.0
 """After this time the writer notices a second one, or that the archive has lost its end."""
 IDLE_LISTING_S = 60.0
-"""After this time an idle node notices that in a bucket, where each request costs money."""
+"""The time between two listings of an idle node in a bucket, where each request costs money."""
 FIRST_RECHECK_S = 3.0
 """After this time a node notices that a fresh loss or gap has ended."""
 FINAL_WRITE_TIMEOUT_S = 3.0
@@ -24,7 +24,7 @@ class ArchiveSettings:
 
     Attributes:
         store: has a folder for each cluster.
-        hold_bytes: of the log that a node keeps for the archive.
+        hold_bytes: how much of its log a node keeps for an archive that is behind.
         keep_ms: points in time of this age stay restorable; None to remove nothing.
     """
 

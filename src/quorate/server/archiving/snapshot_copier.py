@@ -20,17 +20,17 @@ log = logging.getLogger("quorate")
 
 _PAUSE_S = 2 * STANDBY_S
 _SLOW_COPY_BYTES_PER_S = 1024 * 1024
-"""A node that stands by leaves the writer the time for a copy at this speed."""
+"""A standby waits as long as the writer would need for a copy at this speed."""
 
 
 class SnapshotCopier:
     """Copies one snapshot at a time.
 
     Args:
-        log_copier: knows the archive.
+        log_copier: supplies the archive and the current view of it.
         node: takes snapshots.
-        snapshots: on its disk.
-        keep_ms: see `ArchiveSettings`.
+        snapshots: the snapshots on the node's disk.
+        keep_ms: points in time of this age stay restorable; None to remove nothing.
 
     Attributes:
         task: the copy that is under way.
@@ -70,7 +70,10 @@ class SnapshotCopier:
             self._request_snapshot()
 
     def _is_own_duty(self, now_s: float) -> bool:
-        """It is the writer's. But without new entries, no node notices that the writer has died."""
+        """Whether this node is the writer, or has waited too long for the writer's snapshot.
+
+        Without new entries, no node would otherwise notice that the writer has failed.
+        """
         if not self._log.is_broken:
             self._broken_since_s = None
             if not self._log.is_writer:

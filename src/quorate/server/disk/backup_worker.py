@@ -1,6 +1,6 @@
 """Reads the snapshot of a backup in a thread of its own, so that no client or snapshot waits.
 
-A snapshot that cannot be read costs the backup, not the node.
+A snapshot that cannot be read fails the backup, but does not stop the node.
 """
 
 import asyncio
@@ -18,18 +18,18 @@ log = logging.getLogger("quorate")
 
 
 class BackupWorker:
-    """Does the jobs of `node.backups` on one store. It is used on the event loop."""
+    """Runs the node's backup jobs on one store. Call it from the event loop."""
 
     def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
         self._jobs = BackupJobs(store)
         self._thread = DiskThread(loop, "backup", on_failure=_log_failure)
 
     def do(self, job: BackupJob, report: Callable[[BackupResult], None]) -> None:
-        """Does a job after all earlier ones, and calls `report` with its result on the loop."""
+        """Runs a job after all earlier ones, and calls `report` with its result on the loop."""
         self._thread.do(partial(self._work, job), report)
 
     def close(self) -> None:
-        """Waits for work that has begun, does not report it, and closes the snapshot."""
+        """Waits for the work in progress, drops its result, and closes the snapshot."""
         self._thread.close()
         self._jobs.close()
 

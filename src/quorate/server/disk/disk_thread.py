@@ -11,12 +11,12 @@ ResultT = TypeVar("ResultT")
 
 
 class DiskThread:
-    """Does one piece of work after another.
+    """Runs pieces of work one after another.
 
     Args:
-        loop: on which results are reported.
-        name: of the thread.
-        on_failure: called with an error of the storage. Nothing may be acknowledged after that.
+        loop: the event loop on which results are reported.
+        name: the name of the thread.
+        on_failure: called with a storage error. Nothing may be acknowledged after that.
     """
 
     def __init__(
@@ -34,11 +34,11 @@ class DiskThread:
         self._began_at = 0.0
 
     def measure_wait_ms(self) -> int:
-        """Returns how long the present piece of work has taken; 0 if there is none."""
+        """Returns how long the current piece of work has taken; 0 if there is none."""
         return round((self._loop.time() - self._began_at) * 1000) if self._unfinished else 0
 
     def do(self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
-        """Does the work after all earlier work, and calls `then` with the result on the loop."""
+        """Runs the work after all earlier work, and calls `then` with the result on the loop."""
         if not self._unfinished:
             self._began_at = self._loop.time()
         self._unfinished += 1
@@ -46,7 +46,7 @@ class DiskThread:
         future.add_done_callback(lambda done: self._call_soon(done, then))
 
     def close(self) -> None:
-        """Waits for work that has begun, and does not report it."""
+        """Waits for the work in progress, and drops its result."""
         self._is_closed = True
         self._executor.shutdown()
 

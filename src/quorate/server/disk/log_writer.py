@@ -2,12 +2,12 @@
 
 Passing a write to a thread and back costs two wake-ups, which is more than a quick fdatasync takes.
 But a sync on the event loop blocks everything else. So after one slow write the next ones go to a
-thread, until the disk has been quick for a while. A large entry always does. Entries that arrive
-during a write are batched in the next one (group commit).
+thread, until the disk has been quick for a while. A large entry always goes to the thread. Entries
+that arrive during a write are batched in the next one (group commit).
 
 Another thread preallocates segments and removes those that a snapshot covers. As soon as a segment
-is half full, the next one is prepared. Only writes that fill the other half before that is done
-create their segment themselves.
+is half full, the next one is prepared. A write creates a segment itself only if the other half
+fills up before the preparation is done.
 """
 
 import asyncio
@@ -33,8 +33,8 @@ class LogWriter:
 
     Args:
         store: the open data directory.
-        loop: on which this object is used, and on which it calls back.
-        on_failure: called with an error of the storage in a thread. Nothing may be acknowledged
+        loop: the event loop on which this object is used and calls back.
+        on_failure: called with a storage error from a thread. Nothing may be acknowledged
             after that.
         on_warning: called with a text for the operator.
         clock: measures writes, in seconds. Called in a thread too.
@@ -83,7 +83,7 @@ class LogWriter:
             Whether the write is durable. If not, `on_durable` follows.
 
         Raises:
-            StorageError: nothing may be acknowledged after that.
+            StorageError: the write has failed. Nothing may be acknowledged after that.
         """
         if self._quick_writes < QUICK_WRITES or write.is_large:
             self._syncs.do(partial(self._append_and_sync, write), partial(self._written, write))
@@ -92,7 +92,7 @@ class LogWriter:
         return True
 
     def close(self) -> None:
-        """Waits for work that has begun, and does not report it."""
+        """Waits for the work in progress, and drops its result."""
         if self._retry is not None:
             self._retry.cancel()
         self._syncs.close()

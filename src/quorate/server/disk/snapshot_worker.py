@@ -1,6 +1,6 @@
 """Reads and writes snapshots in a thread of their own, beside the log.
 
-Snapshots are large and not urgent. The event loop only makes and restores their parts, which are
+Snapshots are large and not urgent. The event loop only creates and restores their parts, which are
 small. If the disk is full, the node logs a warning, keeps its last snapshot and goes on.
 
 The thread has the normal priority. With a lower one it could hold the interpreter's lock without
@@ -27,13 +27,13 @@ from quorate.storage.snapshots import (
 SECTIONS_AT_A_TIME = 8
 """Sections of a snapshot that are read and restored together; each has about 64 KiB."""
 BYTES_AT_A_TIME = 1024 * 1024
-"""No further section is read with these: one with a long value is as long as that."""
+"""A batch ends at this size, because a section with a large value is as large as that value."""
 FULL_DISK_PERIOD_S = 10.0
-"""The leader repeats a snapshot that finds no room: that is logged once in this time."""
+"""The leader resends a snapshot that does not fit on the disk; this is logged once per period."""
 
 
 class SnapshotListener(Protocol):
-    """Receives the results: the driver."""
+    """Receives the results of the worker. The driver implements it."""
 
     def part_written(self, stored: StoredSnapshot | None) -> None:
         """Handles a written part; `stored` is the snapshot if that was its last part."""
@@ -45,13 +45,13 @@ class SnapshotListener(Protocol):
         """Handles a piece of a snapshot for a follower; None if that snapshot was removed."""
 
     def snapshot_damaged(self, index: int) -> None:
-        """Handles damage of the snapshot up to this entry, which cannot be sent."""
+        """Handles a snapshot that cannot be sent because it is damaged; `index` is its last."""
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int) -> None:
         """Handles a written piece of the leader's snapshot."""
 
     def sections_read(self, sections: list[bytes]) -> bool:
-        """Restores the next sections of a snapshot; none after the last.
+        """Restores the next sections of a snapshot; an empty list marks the end.
 
         Returns:
             Whether to read further sections.
@@ -72,8 +72,8 @@ class SnapshotWorker:
 
     Args:
         files: the store's snapshots; only this object may use them from now on.
-        loop: on which this object is used, and on which it calls back.
-        on_failure: called with an error of the storage. Nothing may be acknowledged after that.
+        loop: the event loop on which this object is used and calls back.
+        on_failure: called with a storage error. Nothing may be acknowledged after that.
         on_warning: called with a text for the operator.
         warns_of_failed_snapshots: False for a node that reports them as a finding.
     """
@@ -101,7 +101,7 @@ class SnapshotWorker:
         self._listener = listener
 
     def write(self, part: SnapshotPart) -> None:
-        """Writes a part of a snapshot that this server takes."""
+        """Writes a part of a snapshot that this node takes."""
         self._thread.do(partial(self._write, part), self._written)
 
     def read(self, chunk: ChunkToSend) -> None:
@@ -121,11 +121,11 @@ class SnapshotWorker:
         self._thread.do(self._files.sections, partial(self._read_sections, self._restorations))
 
     def measure_wait_ms(self) -> int:
-        """Returns how long the present step has waited for the disk; 0 if there is none."""
+        """Returns how long the current step has waited for the disk; 0 if there is none."""
         return self._thread.measure_wait_ms()
 
     def close(self) -> None:
-        """Waits for work that has begun, and does not report it."""
+        """Waits for the work in progress, and drops its result."""
         self._thread.close()
 
     def _write(self, part: SnapshotPart) -> StoredSnapshot | DiskFullError | None:

@@ -46,9 +46,9 @@ class DataDirectoryCheck:
         if not os.access(self._directory, os.R_OK | os.W_OK | os.X_OK):
             return f"{self._directory} may no longer be read and written"
         needed = self._needed_files()
-        problems = {name: self._check(name, least_size) for name, least_size in needed.items()}
+        problems = {name: self._check(name, min_size) for name, min_size in needed.items()}
         self._segments = {name: seen for name, seen in self._segments.items() if name in needed}
-        # The node itself removes a file only after it has ceased to need it.
+        # The node itself removes a file only when it no longer needs the file.
         return next(filter(None, map(problems.get, self._needed_files())), "")
 
     def lacks_users(self) -> bool:
@@ -58,23 +58,23 @@ class DataDirectoryCheck:
         )
 
     def _needed_files(self) -> dict[str, int]:
-        """Returns their names, with the size of a snapshot and 0 for a segment."""
+        """Returns the minimum size of each needed file by name; 0 for a segment."""
         needed = dict.fromkeys(map(segment_name, self._store.live_segments), 0)
         if (newest := self._store.snapshots.newest) is not None:
             end = LogStart(newest.metadata.index, newest.metadata.term)
             needed[snapshot_name(end)] = newest.size
         return needed
 
-    def _check(self, name: str, least_size: int) -> str:
+    def _check(self, name: str, min_size: int) -> str:
         path = self._directory / name
         try:
             found = path.stat()
         except OSError as error:
             return f"cannot read {path}: {cause_of(error)}"
         # A snapshot never changes, so a copy will do. A copy of a segment lacks later writes.
-        first = found if least_size else self._segments.setdefault(name, found)
+        first = found if min_size else self._segments.setdefault(name, found)
         if found.st_ino != first.st_ino:
             return f"{path} was replaced by a copy, which lacks later writes"
-        if found.st_size < (least_size or first.st_size):
+        if found.st_size < (min_size or first.st_size):
             return f"{path} was cut off"
         return "" if os.access(path, os.R_OK | os.W_OK) else f"{path} may no longer be opened"

@@ -1,4 +1,4 @@
-"""What a node would be started with next. The command line knows how to find that out."""
+"""The options that a node's next start would use. The command line implements this."""
 
 from typing import Protocol
 
@@ -7,7 +7,7 @@ from quorate.storage.identity import Identity
 
 
 class NextStart(Protocol):
-    """The options, as their files were when they could last be used.
+    """The options from the last reading of their files that succeeded.
 
     Attributes:
         tls: None for plain text.
@@ -18,7 +18,7 @@ class NextStart(Protocol):
     admin_password: bytes | None
 
     def find_problem(self, identity: Identity) -> str:
-        """Reads the options again; returns why the node would not start with them, or no text.
+        """Reads the options again; returns why the node would not start with them, or "".
 
         It may block.
         """

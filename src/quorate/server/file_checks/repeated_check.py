@@ -15,12 +15,12 @@ class RepeatedCheck:
     A file may be missing or half written while it is saved, so one failure is normal.
 
     Args:
-        files: names them in the text about a check that hangs.
-        find_problem: returns an empty text if there is none. It may block.
-        hang_s: see `HANG_S`.
+        files: what the files are called in the message about a check that hangs.
+        find_problem: returns the problem, or an empty text. It may block.
+        hang_s: how long a check may take before that is reported as the problem.
 
     Attributes:
-        problem: empty if there is none.
+        problem: the reported problem; empty if there is none.
     """
 
     def __init__(

@@ -21,9 +21,9 @@ from quorate.storage.store import Store
 
 CHECK_S = 1.0
 PROBE_S = 300.0
-"""Between handshakes with each member; only one of an earlier release does not probe by itself."""
+"""The time between probes of a member. It is long: only older releases do not probe us too."""
 PROBE_AGAIN_S = 3.0
-"""Between handshakes while one fails because of a certificate."""
+"""The time between probes while a handshake fails because of a certificate."""
 
 log = logging.getLogger("quorate")
 
@@ -32,11 +32,11 @@ class FileWatch:
     """The checks of one node.
 
     Args:
-        node: knows the members.
+        node: supplies the members to probe.
         store: its data directory.
         tls: None for plain text.
         next_start: None if the options cannot be read again.
-        connect_address: see `ServerEnvironment`.
+        connect_address: returns where to connect in order to reach the address of a peer.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class FileWatch:
         return tuple(_printable(problem) for problem in problems if problem.text)
 
     def _why_tls_fails(self) -> str:
-        """The files in use do not matter if the options name other ones by now."""
+        """Ignores the files in use if the options now name other files."""
         tls, next_start = self._tls, self._next_start
         if tls is None or (next_start is not None and next_start.tls != tls.settings):
             return ""
@@ -107,7 +107,7 @@ class FileWatch:
         while True:
             lacked_users = self._lacks_users
             await self._data.run()
-            # Only at the second look: the whole directory may be in the middle of its removal.
+            # Only at the second check: the removal of the whole directory may be under way.
             if lacked_users and self._lacks_users and self._store.users is not None:
                 log.warning("the file `users` was removed from the data directory: it is made anew")
                 self._store.remember_users(self._store.users)
@@ -138,6 +138,6 @@ class FileWatch:
 
 
 def _printable(problem: FileProblem) -> FileProblem:
-    """A path may have bytes for which JSON has no room."""
+    """Makes the text one line of valid UTF-8; a path may have bytes that JSON cannot carry."""
     text = " ".join(problem.text.encode(errors="replace").decode().splitlines())
     return FileProblem(problem.kind, text, problem.peer)

@@ -1,11 +1,11 @@
 """Standard output and standard error that never block the process.
 
 A terminal after Ctrl-S, a log driver that hangs and a full pipe block each write; a full disk and a
-reader that has ended refuse it. So a thread writes, and nothing waits for it. When its buffer is
-full, the oldest lines are dropped. As soon as writing is possible again, their number is written.
+closed pipe make it fail. So a thread writes, and nothing waits for it. When its buffer is full, the
+oldest lines are dropped. When writing works again, a notice says how many were lost.
 
-The thread is a daemon, so the process does not wait for it at its end. Non-blocking descriptors are
-no alternative: every process that shares the open file would get them.
+The thread is a daemon, so the process does not wait for it at its end. Non-blocking descriptors
+would not do: every process that shares the open file would get them.
 """
 
 import atexit
@@ -23,7 +23,7 @@ from quorate.server.process.log_lines import LineFormat, format_time, text_line
 MAX_WAITING_BYTES = 1024 * 1024
 """The size of the buffer of each output."""
 EXIT_FLUSH_S = 1.0
-"""How long a process waits at its end for an output that blocks."""
+"""How long a process waits at exit for an output that blocks."""
 RETRY_OUTPUT_S = 1.0
 """After an error, writing is retried after this time, or with the next line."""
 
@@ -31,11 +31,11 @@ RETRY_OUTPUT_S = 1.0
 def write_output_in_background(
     *, exit_flush_s: float | None = EXIT_FLUSH_S, line_format: LineFormat = text_line
 ) -> None:
-    """Has all further writes to `sys.stdout` and `sys.stderr` return at once.
+    """Makes all further writes to `sys.stdout` and `sys.stderr` return at once.
 
     Args:
-        exit_flush_s: how long the process waits at its end until all is written; None for no limit.
-        line_format: of the notice that lines were lost.
+        exit_flush_s: how long the process waits at exit for pending output; None for no limit.
+        line_format: formats the notice that lines were lost.
     """
     stdout, stderr = BackgroundOutput(sys.stdout.fileno(), line_format), None
     if not os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno()):
@@ -86,7 +86,7 @@ class BackgroundOutput(io.BufferedIOBase):
 
     Args:
         descriptor: the open file, which the caller has to close.
-        line_format: of the notice that lines were lost.
+        line_format: formats the notice that lines were lost.
     """
 
     def __init__(self, descriptor: int, line_format: LineFormat = text_line) -> None:

@@ -32,7 +32,7 @@ class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         open_disk: opens its data directory.
         connect_address: takes a node and the address of one of its peers, `HOST:PORT`. Returns the
-            address to which the node has to connect to reach that peer.
+            address through which the node reaches that peer.
     """
 
     open_disk: OpenDisk = DirectoryDisk

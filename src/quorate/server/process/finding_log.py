@@ -61,7 +61,7 @@ class _StallWatch:
     It counts its own periods and reads no clock, so a process that was stopped raises no alarm.
 
     Attributes:
-        checks: counted by the event loop, to show that it runs.
+        checks: a counter that the event loop increments, to show that it runs.
         stop: ends the thread.
     """
 
@@ -88,7 +88,7 @@ class _StallWatch:
 
 
 async def warn_without_leader(raft: ServerState, period_s: float = CHECK_PERIOD_S) -> None:
-    """Stands in for `no-leader` on a node inside a program, which has no status."""
+    """Replaces the finding `no-leader` on an embedded node, which has no status."""
     misses = 0
     while True:
         await asyncio.sleep(period_s)

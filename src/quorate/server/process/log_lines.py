@@ -1,11 +1,11 @@
-"""The two forms of a line in a node's log: text for people, and JSON for collectors of logs."""
+"""The two formats of a node's log: text for people, and JSON for log collectors."""
 
 import json
 from collections.abc import Callable
 from datetime import UTC, datetime
 
 LineFormat = Callable[[float, str, str], str]
-"""Makes a line, without its end, from seconds since 1970, a level such as `INFO`, and a message."""
+"""Formats a Unix time in seconds, a level such as `INFO`, and a message; adds no line break."""
 
 
 def text_line(time_s: float, level: str, message: str) -> str:
@@ -15,7 +15,7 @@ def text_line(time_s: float, level: str, message: str) -> str:
 
 def json_line(time_s: float, level: str, message: str) -> str:
     """Returns one JSON object in printable ASCII, whatever the message contains."""
-    # Bytes that are no UTF-8 arrive as lone surrogates, which strict parsers of JSON refuse.
+    # Invalid UTF-8 arrives as lone surrogates, which strict JSON parsers refuse.
     message = message.encode(errors="backslashreplace").decode()
     return json.dumps({"time": format_time(time_s), "level": level, "message": message})
 

@@ -14,10 +14,10 @@ _LIBRARIES_BYTES = 32 * 1024 * 1024
 
 
 class Memory(NamedTuple):
-    """What a process may use.
+    """How much memory a process may use.
 
     Attributes:
-        size: in bytes.
+        size: the limit in bytes; 0 if it is unknown.
         source: what sets that limit, for the log.
     """
 
@@ -29,7 +29,7 @@ UNKNOWN_MEMORY = Memory(0, "")
 
 
 def resident_bytes() -> int:
-    """Returns the memory of this process now; on macOS, the most that it ever had."""
+    """Returns the resident memory of this process; on macOS, its peak."""
     try:
         return int(_STATM.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
@@ -37,7 +37,7 @@ def resident_bytes() -> int:
 
 
 def find_memory(*, nodes_on_machine: int = 1, nodes_in_cgroup: int = 1) -> Memory:
-    """Returns the lowest limit on a node's memory. Nodes that share one get equal parts of it."""
+    """Returns the lowest limit on a node's memory. Nodes that share a limit get equal parts."""
     machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     machine -= min(machine // 4, _MOST_FOR_SYSTEM_BYTES)
     found = [Memory(machine // nodes_on_machine, "its share of the machine")]
@@ -72,7 +72,7 @@ def _limit_files(root: Path) -> Iterator[Path]:
         mount, _, system = line.partition(" - ")
         match system.split():
             case ["cgroup2", *_] if "" in groups:
-                # Above `memory.high` the kernel slows a process down until it is of no use.
+                # Above `memory.high` the kernel throttles a process so hard that it is useless.
                 group, names = groups[""], ["memory.max", "memory.high"]
             case ["cgroup", *_, options] if "memory" in options.split(",") and "memory" in groups:
                 group, names = groups["memory"], ["memory.limit_in_bytes"]

@@ -1,4 +1,4 @@
-"""How a process that serves is set up: signals, open files, garbage collection, uncaught errors.
+"""Sets up a server process: signals, open files, memory, and background tasks.
 
 SIGPIPE and SIGXFSZ are not handled: Python ignores them, so that the call at fault fails instead.
 """
@@ -22,12 +22,12 @@ from quorate.raft.configuration import MAX_MEMBERS
 from quorate.server.process.memory import resident_bytes
 
 _STOPPING = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGXCPU", "SIGPWR")
-"""The last two: the limit on processor time is reached (`ulimit -t`), and the power fails."""
+"""SIGXCPU reports the limit on processor time (`ulimit -t`), SIGPWR a power failure."""
 _IGNORED = ("SIGHUP", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGVTALRM", "SIGPROF", "SIGIO")
 """Sent by log rotation, `systemctl reload`, closed terminals and timers. By default they kill."""
 
 FILES_PER_PEER = 3
-"""A connection each way, and a second attempt at another address."""
+"""One connection in each direction, and a second attempt at another address."""
 OWN_FILES = 32
 """The log and its next segments, snapshots, listening sockets, the event loop."""
 OTHER_FILES = (
@@ -37,13 +37,13 @@ OTHER_FILES = (
 MAX_TLS_HANDSHAKES = 1024
 """Connections to one port that have not finished their TLS handshake."""
 MAX_HTTP_CONNECTIONS = 64
-"""Open connections to the HTTP port. As many more may be in their TLS handshake."""
+"""Open connections to the HTTP port. The same number again may be in their TLS handshake."""
 FILES_PER_HTTP_CONNECTION = 3
-"""Its socket, that of a pending handshake, and one to a node that is added."""
+"""Its own socket, the socket of a pending handshake, and one to a node that is being added."""
 
 # Options of glibc's `mallopt`.
 _M_TRIM_THRESHOLD = -1  # how much free memory at the end of the heap is kept
-_M_MMAP_THRESHOLD = -3  # only longer blocks are returned to the kernel at once
+_M_MMAP_THRESHOLD = -3  # only larger blocks are returned to the kernel at once
 _M_ARENA_MAX = -8
 
 _THREAD_STACK_BYTES = 1024 * 1024
@@ -56,13 +56,15 @@ log = logging.getLogger("quorate")
 
 
 def handle_signals(
-    stop: Callable[[], None], say: Callable[[str], None], reload: Callable[[], None] | None = None
+    stop: Callable[[], None],
+    report: Callable[[str], None],
+    reload: Callable[[], None] | None = None,
 ) -> None:
     """Handles signals on the running event loop.
 
     Args:
-        stop: called when the process is to end.
-        say: called with a line about a signal that changes nothing.
+        stop: called at a signal that asks the process to end.
+        report: called with a line about a signal that is ignored.
         reload: called at SIGHUP, if there are files to read again.
     """
     loop = asyncio.get_running_loop()
@@ -72,13 +74,15 @@ def handle_signals(
         elif number is signal.SIGHUP and reload is not None:
             loop.add_signal_handler(number, reload)
         elif number.name in _IGNORED:
-            loop.add_signal_handler(number, partial(_ignore, number, say))
+            loop.add_signal_handler(number, partial(_ignore, number, report))
     # In the background of a terminal with `stty tostop`, a line of output would stop the process.
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
 
-def _ignore(number: signal.Signals, say: Callable[[str], None]) -> None:
-    say(f"{number.name}: going on as before. Options are read at a start only; SIGTERM ends this")
+def _ignore(number: signal.Signals, report: Callable[[str], None]) -> None:
+    report(
+        f"{number.name}: going on as before. Options are read at a start only; SIGTERM ends this"
+    )
 
 
 def handshake_limit() -> int:
@@ -129,7 +133,7 @@ def fit_open_files(
 
 
 def limit_garbage_collection() -> None:
-    """Has the cyclic garbage collector run rarely, and skip everything that exists by now.
+    """Makes the cyclic garbage collector run rarely, and skip all objects that exist now.
 
     Commands create no reference cycles, so the collector would only cause pauses.
     """
@@ -140,10 +144,10 @@ def limit_garbage_collection() -> None:
 
 
 def _age_new_data(before: int) -> None:
-    """Lets the collector look at new objects whenever memory has grown a little, and then no more.
+    """Moves new objects to the oldest generation whenever memory has grown a little.
 
-    By itself it counts containers, not what they hold. A few thousand hold millions of members, and
-    to look at all of those at once took it 60 ms.
+    The collector's own thresholds count containers, not their contents. A few thousand containers
+    can hold millions of members, and scanning them all at once took 60 ms.
     """
     present = resident_bytes()
     if present >= before + _AGED_AFTER_BYTES:
@@ -153,20 +157,20 @@ def _age_new_data(before: int) -> None:
 
 
 def make_threads_small() -> None:
-    """Has new threads reserve little memory, for `ulimit` counts what is reserved and unused too.
+    """Makes new threads reserve little memory, because `ulimit` counts unused reservations too.
 
-    By default each has a stack of 8 MiB, and 64 MiB of addresses for a heap of its own.
+    By default each has a stack of 8 MiB, and 64 MiB of address space for its own heap.
     """
     threading.stack_size(_THREAD_STACK_BYTES)
     _set_allocator(_M_ARENA_MAX, 1)
 
 
 def reuse_memory_of_large_values(memory_bytes: int) -> None:
-    """Has the C library keep the memory of large values that were freed, if there is enough.
+    """Makes the C library keep the memory of freed large values, unless memory is scarce.
 
     Returned to the kernel, it would come back as thousands of new pages: that takes five times as
-    long as copying a value, and blocks the event loop. But holes in the heap are of no use for
-    small objects, nor for larger ones.
+    long as copying a value, and blocks the event loop. The price is that neither small objects nor
+    still larger ones can use the holes in the heap.
 
     Args:
         memory_bytes: what the process may use; 0 if that is not known.
@@ -214,6 +218,6 @@ def running_tasks(*coroutines: Coroutine[None, None, None]) -> Iterator[None]:
 
 
 def report_failure(task: asyncio.Task[None]) -> None:
-    """Has the event loop report an error in a task at once, not only when the task is awaited."""
+    """A done callback that passes a task's error to the event loop, without awaiting the task."""
     if not task.cancelled():
         task.result()

@@ -13,11 +13,11 @@ log = logging.getLogger("quorate")
 
 
 class StopRequest:
-    """Collects the reasons to stop. The first signal stops in order, anything further at once.
+    """Collects the reasons to stop. The first signal stops gracefully, anything else at once.
 
     Attributes:
-        failure: the first error that the server cannot go on after.
-        is_signalled: whether the operator wants the stop.
+        failure: the first fatal error.
+        is_signalled: whether a signal has asked for the stop.
     """
 
     def __init__(self) -> None:
@@ -53,12 +53,12 @@ class StopRequest:
         await self._is_requested.wait()
 
     async def run_unless_stopped(self, work: Coroutine[None, None, ResultT]) -> ResultT | None:
-        """Returns the result of some work; None if the server has to stop before."""
+        """Returns the result of some work; None if the server has to stop first."""
         task = await _run_until(self._is_requested, work)
         return None if task is None else task.result()
 
     async def finish(self, work: Coroutine[None, None, None], *, timeout_s: float) -> None:
-        """Does the last work for the clients, unless the stop is urgent or the time is up."""
+        """Runs the work of a graceful stop, until the stop becomes urgent or times out."""
         task = await _run_until(self._is_urgent, work, timeout_s)
         if task is not None:
             task.result()

@@ -17,7 +17,7 @@ _PRIVATE_DOMAINS = (".localhost", ".local", ".internal")
 
 
 def check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
-    """Requires what the client port requires: TLS, and a certificate of the client."""
+    """Requires TLS and a client certificate, if the client port requires them."""
     if tls is None:
         return
     if request.tls is None:

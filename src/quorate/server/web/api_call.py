@@ -1,4 +1,4 @@
-"""What a call of the web console works with."""
+"""The context of one call of the web console."""
 
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -20,11 +20,11 @@ class ApiCall:
     """One request that was admitted.
 
     Attributes:
-        request: as it came.
-        client: has logged in, if the request has a login.
-        access: that login, and TLS for other nodes.
-        node: only to be looked at, after a command of `client` has shown the permission.
-        store: of the node, under the same condition.
+        request: the HTTP request.
+        client: a connection to the node, logged in if the request has a login.
+        access: the login and TLS for connections to other nodes.
+        node: for reading only, and only after a command of `client` has proved the permission.
+        store: the node's store, with the same restriction as `node`.
     """
 
     request: HttpRequest

@@ -23,7 +23,7 @@ _STATUSES = {
 
 
 async def download(call: ApiCall) -> HttpResponse:
-    """Answers an archive with every write that was acknowledged before the request."""
+    """Responds with a tar file that has every write that was acknowledged before the request."""
     try:
         backup = await prepare_backup(call.client, timeout_s=SNAPSHOT_TIMEOUT_S)
     except BackupRefusedError as error:

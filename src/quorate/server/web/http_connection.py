@@ -18,10 +18,10 @@ from quorate.server.web.messages import (
 from quorate.server.web.stream import HttpStream
 
 MAX_HEAD_BYTES = 32 * 1024
-"""Of a request's first line and headers."""
+"""The limit on a request's first line and headers together."""
 MAX_HEADERS = 100
 MAX_BODY_BYTES = 256 * 1024
-"""The longest key fits, in Base64."""
+"""Enough for the longest key in Base64."""
 CLIENT_TIMEOUT_S = 20.0
 """How long a client may take to send its next request, or to read `SEND_BYTES`."""
 SEND_BYTES = 64 * 1024
@@ -49,7 +49,7 @@ class HttpConnection:
     """The requests of one connection.
 
     Attributes:
-        is_waiting: whether it has no complete request.
+        is_waiting: whether the connection is waiting for a complete request.
     """
 
     def __init__(self, stream: HttpStream, handler: RequestHandler, *, timeout_s: float) -> None:
@@ -62,7 +62,7 @@ class HttpConnection:
 
     async def run(self) -> None:
         """Returns when the connection has to be closed."""
-        # An `HttpError` that comes this far is that of a download: its missing end reports it.
+        # Only a download raises `HttpError` this late. The client sees a truncated body.
         with contextlib.suppress(TimeoutError, HttpError):
             while await self._answer_next():
                 self._http.start_next_cycle()

@@ -13,7 +13,7 @@ from quorate.server.web.node_client import NodeClient, checked
 
 SCAN_COUNT = 250
 MAX_SCANS = 40
-"""So one call looks at about 10,000 keys."""
+"""With `SCAN_COUNT`, one call examines about 10,000 keys."""
 ENOUGH_NAMES = 100
 """A call scans no further when it has found this many keys and prefixes."""
 SHOWN_STRING_BYTES = 16 * 1024
@@ -47,7 +47,7 @@ class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     cursor: _Cursor = "0"
 
 
-class _Cut(msgspec.Struct):
+class _Excerpt(msgspec.Struct):
     """The beginning of a text, and the size of all of it."""
 
     data: bytes
@@ -55,7 +55,7 @@ class _Cut(msgspec.Struct):
 
 
 async def list_keys(call: ApiCall) -> HttpResponse:
-    """Answers the keys with a prefix. Unless a text is searched, longer prefixes are grouped."""
+    """Lists the keys with a prefix, grouped by longer prefixes unless a text is searched for."""
     search, client = call.arguments(_Search), call.client
     await _select(client, search.database)
     pattern = _literal(search.prefix) + b"*"
@@ -78,7 +78,7 @@ async def list_keys(call: ApiCall) -> HttpResponse:
 
 
 async def show_key(call: ApiCall) -> HttpResponse:
-    """Answers what a key is, and the rows of its value from a cursor on."""
+    """Describes a key, and lists the rows of its value from a cursor on."""
     lookup, client = call.arguments(_Lookup), call.client
     key = lookup.key
     await _select(client, lookup.database)
@@ -106,14 +106,14 @@ async def show_key(call: ApiCall) -> HttpResponse:
 
 async def _read(
     client: NodeClient, kind: bytes, key: bytes, start: int, *, count: int, length: int
-) -> tuple[int, list[list[_Cut]]]:
+) -> tuple[int, list[list[_Excerpt]]]:
     """Returns the next cursor, which is 0 at the end, and the rows."""
     last = start + count - 1
     following = last + 1 if last + 1 < length else 0
     match kind:
         case b"string":
             return 0, [
-                [_Cut(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
+                [_Excerpt(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
             ]
         case b"list":
             return following, _rows(await client.call("LRANGE", key, start, last), 1)
@@ -127,8 +127,8 @@ async def _read(
             return int(cursor), _rows(found, 1)
 
 
-def _rows(elements: list[bytes], width: int) -> list[list[_Cut]]:
-    cells = [_Cut(element[:SHOWN_ELEMENT_BYTES], len(element)) for element in elements]
+def _rows(elements: list[bytes], width: int) -> list[list[_Excerpt]]:
+    cells = [_Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element)) for element in elements]
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
 

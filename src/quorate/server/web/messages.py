@@ -16,12 +16,12 @@ class HttpRequest:
     """A complete request.
 
     Attributes:
-        method: such as `GET`.
-        path: without the query.
-        headers: by name in lower case.
+        method: the HTTP method, such as `GET`.
+        path: the target without its query string.
+        headers: the values by lower-case name.
         body: empty if there is none.
-        addresses: of the client, and the one that it has connected to; each `HOST:PORT`.
-        tls: of its connection; None for plain text.
+        addresses: the client's address and the local one, each `HOST:PORT`.
+        tls: the session of the connection; None for plain text.
     """
 
     method: str

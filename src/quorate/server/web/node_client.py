@@ -15,7 +15,7 @@ from quorate.server.web.messages import HttpError
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 MAX_REPLY_BYTES = 8 * 1024 * 1024
-"""Of the replies to commands that are sent together. More would take too long to copy."""
+"""The limit on the replies to one pipeline. More would take too long to copy."""
 
 Arguments = tuple[bytes | str | int, ...]
 
@@ -44,11 +44,11 @@ class NodeClient:
     """One connection to the node. Its calls raise `HttpError` if the node has ended it.
 
     Args:
-        clients: of the node.
-        addresses: of the HTTP client, and the one that it has connected to.
+        clients: the node's client connections, to which this one is added.
+        addresses: the HTTP client's address and the local one.
 
     Attributes:
-        id: of the connection.
+        id: the connection's id, as in `CLIENT LIST`.
     """
 
     def __init__(self, clients: Clients, addresses: tuple[str, str]) -> None:
@@ -59,7 +59,7 @@ class NodeClient:
         self._reply_bytes = 0
         self._is_paused = False
         self._end: HttpError | None = None
-        self._has_news = asyncio.Event()
+        self._has_changed = asyncio.Event()
         self.id = clients.connected(self, addresses)
 
     async def call(self, *arguments: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
@@ -72,11 +72,11 @@ class NodeClient:
         return await self._take_replies(len(commands))
 
     def submit(self, *arguments: bytes) -> None:
-        """Sends a command; `next_reply` has to come before the next one."""
+        """Sends a command; call `next_reply` before sending another one."""
         self._submit(encode_command(*arguments))
 
     async def next_reply(self) -> ReceivedReply:
-        """Returns the reply to that command, which may be an error."""
+        """Returns the reply to the submitted command, which may be an error."""
         return (await self._take_replies(1))[0]
 
     async def confirm_read(self) -> None:
@@ -93,8 +93,8 @@ class NodeClient:
         while len(self._replies) < count:
             if self._end is not None:
                 raise self._end
-            self._has_news.clear()
-            await self._has_news.wait()
+            self._has_changed.clear()
+            await self._has_changed.wait()
         replies, self._replies, self._reply_bytes = self._replies, [], 0
         return replies
 
@@ -116,7 +116,7 @@ class NodeClient:
 
     def _fail(self, status: HTTPStatus, text: str) -> None:
         self._end = self._end or HttpError(status, text)
-        self._has_news.set()
+        self._has_changed.set()
 
     # ------------------------------------------------------------------ `ClientConnection`
 
@@ -127,11 +127,11 @@ class NodeClient:
             self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")
         elif self._end is None:
             self._replies += self._parser.receive(data)
-            self._has_news.set()
+            self._has_changed.set()
 
     @property
     def unsent_bytes(self) -> int:
-        """None: replies are taken at once."""
+        """Always 0: replies are taken at once."""
         return 0
 
     def abort(self) -> None:
@@ -141,10 +141,10 @@ class NodeClient:
     close_when_sent = finish_when_sent = abort
 
     def pause_reading(self) -> None:
-        """Gives the node no more commands."""
+        """Stops passing commands to the node."""
         self._is_paused = True
 
     def resume_reading(self) -> None:
-        """Gives the node commands again."""
+        """Resumes passing commands to the node."""
         self._is_paused = False
         asyncio.get_running_loop().call_soon(self._feed)

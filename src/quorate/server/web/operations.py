@@ -29,7 +29,7 @@ from quorate.server.web.node_client import Arguments, checked, http_error
 
 ORDER_TIMEOUT_S = 30.0
 NEW_NODE_TIMEOUT_S = 5.0
-"""How long a node that is to be added has to tell its status."""
+"""How long to wait for the status of a node that is to be added."""
 SNAPSHOT_TIMEOUT_S = 600.0
 _POLL_S = 0.1
 _REPEAT_AFTER_S = 2.0
@@ -41,7 +41,7 @@ class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Removed(_Chosen):
     data_id: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    """Of the member that the console has shown."""
+    """The data id of the member as the console has shown it."""
 
 
 class _New(msgspec.Struct, forbid_unknown_fields=True):
@@ -86,7 +86,7 @@ async def add(call: ApiCall) -> HttpResponse:
 
 
 async def snapshot(call: ApiCall) -> HttpResponse:
-    """Has this node take a snapshot of everything that it has applied, and waits for that."""
+    """Takes a snapshot of everything that this node has applied, and waits until it is stored."""
     goal = call.node.status().last_applied
     await call.client.call("QUORATE.SNAPSHOT")
     for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
@@ -103,7 +103,7 @@ async def snapshot(call: ApiCall) -> HttpResponse:
 
 
 async def _check_may_order(call: ApiCall, subcommand: str) -> None:
-    """Checks the permission before anything is told to the user, or done in its name.
+    """Checks the user's permission before the call reveals or changes anything.
 
     The node checks permissions first, and executes no order for node 0.
     """
@@ -121,7 +121,7 @@ async def _carry_out(call: ApiCall, order: LeaderOrder) -> None:
 
 
 class _OwnNodeChannel:
-    """Takes an order to the leader through this node, in the name of the console's user.
+    """Sends orders to the leader through this node, with the login of the console's user.
 
     The effect is awaited in this node's status, because the console shows that status next.
     """
@@ -131,7 +131,7 @@ class _OwnNodeChannel:
         self._now = asyncio.get_running_loop().time
         self._deadline = self._now() + ORDER_TIMEOUT_S
         self._repeat_at = self._now()
-        self._complaint = "there is no leader"
+        self._outcome = "there is no leader"
 
     async def observe(self, _order: LeaderOrder, _earlier: set[Receipt]) -> NodeStatus:
         return self._call.node.status()
@@ -142,12 +142,12 @@ class _OwnNodeChannel:
         reply = await self._ask_leader(order, seen)
         if not isinstance(reply, ErrorReply):
             self._repeat_at = self._now() + _REPEAT_AFTER_S  # this node sees the effect late
-            self._complaint = "the leader has accepted it"
+            self._outcome = "the leader has accepted it"
             return Receipt.ACCEPTED
         # After an accepted copy, the cause may be an effect that this node has yet to see.
         if reply.code not in TEMPORARY_CODES and Receipt.ACCEPTED not in earlier:
             raise http_error(reply)
-        self._complaint = reply.text
+        self._outcome = reply.text
         return Receipt.DECLINED
 
     async def pause_order(self, _order: LeaderOrder) -> None:
@@ -155,7 +155,7 @@ class _OwnNodeChannel:
         if self._now() >= self._deadline:
             raise HttpError(
                 HTTPStatus.GATEWAY_TIMEOUT,
-                f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({self._complaint}). "
+                f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({self._outcome}). "
                 "It may still take effect: look at the members",
             )
 

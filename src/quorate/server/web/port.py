@@ -34,7 +34,7 @@ async def serving_http(
 ) -> AsyncIterator[Listeners]:
     """Serves HTTP on these addresses, if there are any, until the context is left.
 
-    With TLS, each address takes both HTTPS and plain HTTP; the handler decides what each may do.
+    With TLS, each address accepts both HTTPS and plain HTTP; the handler decides what each may do.
 
     Raises:
         CannotListenError: an address cannot be used.
@@ -64,9 +64,9 @@ async def serving_http(
         yield listeners
 
 
-class _Open(NamedTuple):
+class _OpenConnection(NamedTuple):
     origin: str
-    conversation: HttpConnection
+    connection: HttpConnection
     task: asyncio.Task[None]
 
 
@@ -77,17 +77,17 @@ class _HttpConnections:
         self._handler = handler
         self._limit = limit
         self._timeout_s = timeout_s
-        self._open: dict[HttpStream, _Open] = {}
+        self._open: dict[HttpStream, _OpenConnection] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._log = ConnectionLog("HTTP")
 
     def add(self, stream: HttpStream) -> None:
-        conversation = HttpConnection(stream, self._handler, timeout_s=self._timeout_s)
-        task = asyncio.create_task(conversation.run())
+        connection = HttpConnection(stream, self._handler, timeout_s=self._timeout_s)
+        task = asyncio.create_task(connection.run())
         self._tasks.add(task)
         task.add_done_callback(partial(self._ended, stream))
         stream.lost.add_done_callback(lambda _: task.cancel())
-        self._open[stream] = _Open(origin_of(stream.host), conversation, task)
+        self._open[stream] = _OpenConnection(origin_of(stream.host), connection, task)
         if len(self._open) > self._limit:
             self._evict()
 
@@ -97,13 +97,13 @@ class _HttpConnections:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _evict(self) -> None:
-        """Ends a connection of the address that has the most, so that health checks get through.
+        """Closes one connection of the busiest client address, so that health checks get through.
 
-        That is its oldest one without a request, or else its newest one.
+        It chooses the oldest idle connection of that address, or else the newest connection.
         """
         ((busiest, _),) = Counter(each.origin for each in self._open.values()).most_common(1)
         streams = [stream for stream, each in self._open.items() if each.origin == busiest]
-        waiting = (stream for stream in streams if self._open[stream].conversation.is_waiting)
+        waiting = (stream for stream in streams if self._open[stream].connection.is_waiting)
         stream = next(waiting, streams[-1])
         self._open.pop(stream).task.cancel()
         stream.abort()

@@ -30,12 +30,12 @@ async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str
                 return None
             return "no majority has confirmed a read in time, or the node is catching up"
         except HttpError as error:
-            return f"a read was refused: {str(error).partition(' ')[0]}"  # no login: no addresses
+            return f"a read was refused: {str(error).partition(' ')[0]}"  # the rest may be private
     return None
 
 
 def _known_obstacle(status: NodeStatus) -> str | None:
-    """Names a finding by its definition: its own words may have addresses and paths."""
+    """Uses a finding's generic text, because its details may reveal addresses and paths."""
     names = {each.name for each in findings_of(status) if each.prevents_serving}
     # Without a leader there may be a more exact reason.
     for finding in sorted(FINDINGS, key=lambda finding: finding.name == "no-leader"):

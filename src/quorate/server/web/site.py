@@ -1,4 +1,4 @@
-"""The paths of the HTTP port, and what a request has to pass on its way to each."""
+"""The paths of the HTTP port, and the checks that a request has to pass for each."""
 
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -42,8 +42,8 @@ class Site:
     """Answers the requests to one node, from before its start until its end.
 
     Args:
-        tls: of the node.
-        own_addresses: those that the operator gave the node, each `HOST:PORT`.
+        tls: the node's TLS; None for plain text.
+        own_addresses: the addresses that the operator gave the node, each `HOST:PORT`.
     """
 
     def __init__(self, tls: NodeTls | None, own_addresses: Iterable[str]) -> None:
@@ -77,7 +77,7 @@ class Site:
             self._running, self._absence = None, "the node is stopping"
 
     async def answer(self, request: HttpRequest, resources: contextlib.ExitStack) -> HttpResponse:
-        """Answers a request; see `RequestHandler`."""
+        """Answers a request or raises `HttpError`; the port's `RequestHandler`."""
         path = request.path
         if path in {"/livez", "/readyz"}:
             _check_method(request, "GET", "HEAD", "OPTIONS")  # HAProxy's default
@@ -126,7 +126,9 @@ class Site:
             stack.callback(client.close)
             if not running.node.gateway.is_unauthenticated(client.id):  # no password is needed
                 check_host(request, self._own_names)
-            if access.login:  # alone: after a refusal, other commands would run as `default`
+            if (
+                access.login
+            ):  # not pipelined: after a refusal, other commands would run as `default`
                 await client.call(*access.login)
             response = await handler(ApiCall(request, client, access, running.node, running.store))
             if isinstance(response.body, Download):  # its pieces come through the client

@@ -17,12 +17,12 @@ class HttpStream(asyncio.BufferedProtocol):
     """One connection.
 
     Args:
-        on_open: called when it can be used.
-        tls: after its handshake; None for plain text.
+        on_open: called when the connection can be used.
+        tls: a session that has finished its handshake; None for plain text.
 
     Attributes:
         host: the client's IP address.
-        addresses: of the client, and the one that it has connected to; each `HOST:PORT`.
+        addresses: the client's address and the local one, each `HOST:PORT`.
         lost: done when the connection has ended.
     """
 
@@ -56,15 +56,15 @@ class HttpStream(asyncio.BufferedProtocol):
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
         """Starts with a connection from which `server.ports.handshakes` has read this data."""
         self.connection_made(transport)
-        self._take_in(data)
+        self._handle_input(data)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
         """Returns where to read to."""
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Keeps what was read, and reads no more until it is received."""
-        self._take_in(self._buffer[:nbytes].tobytes())
+        """Keeps what was read, and pauses reading until `receive` has taken it."""
+        self._handle_input(self._buffer[:nbytes].tobytes())
 
     def eof_received(self) -> bool:
         """Keeps the connection open: the client may still read."""
@@ -84,7 +84,7 @@ class HttpStream(asyncio.BufferedProtocol):
         """Completes `lost`."""
         self.lost.set_result(None)
 
-    def _take_in(self, data: bytes) -> None:
+    def _handle_input(self, data: bytes) -> None:
         if self.tls is not None:
             try:
                 data = self.tls.decrypt(data)
@@ -114,7 +114,7 @@ class HttpStream(asyncio.BufferedProtocol):
         await self._is_writable.wait()
 
     async def finish(self) -> None:
-        """Ends the output, and drops input for a moment.
+        """Ends the output, and discards input for a short time.
 
         A socket that is closed with unread input resets the connection. Then the client might never
         see the response that says what was wrong.

@@ -1,4 +1,4 @@
-"""The calls by which the web console looks at the cluster and at this node."""
+"""The calls by which the web console reads the state of the cluster and of this node."""
 
 from itertools import islice
 
@@ -24,13 +24,13 @@ async def login(call: ApiCall) -> HttpResponse:
 
 
 async def metrics(call: ApiCall) -> HttpResponse:
-    """Answers in the text format of Prometheus."""
+    """Returns the metrics in the text format of Prometheus."""
     text = await call.client.call("QUORATE.METRICS")
     return HttpResponse(text, "text/plain; version=0.0.4; charset=utf-8")
 
 
 async def cluster(call: ApiCall) -> HttpResponse:
-    """Answers the statuses of all members, and what `quorate explain` finds in them."""
+    """Returns the statuses of all members, and what `quorate explain` finds in them."""
     own = parse_status(await call.client.call("QUORATE.STATUS"))
     assert own is not None
     statuses, errors = await _ask_members(call, own)
@@ -46,13 +46,13 @@ async def cluster(call: ApiCall) -> HttpResponse:
 
 
 async def _ask_members(call: ApiCall, own: NodeStatus) -> tuple[list[NodeStatus], dict[str, str]]:
-    """Returns the statuses by id, and by client address why the other members have none."""
+    """Returns the statuses in order of id, and the errors of silent members by client address."""
     statuses, errors = [own], {}
     others = [member for member in own.members if member.id != own.id]
     for start in range(0, len(others), _ASKED_TOGETHER):
         members = others[start : start + _ASKED_TOGETHER]
-        questions = [("QUORATE.ASK", member.id, "QUORATE.STATUS") for member in members]
-        for member, reply in zip(members, await call.client.pipeline(*questions), strict=True):
+        commands = [("QUORATE.ASK", member.id, "QUORATE.STATUS") for member in members]
+        for member, reply in zip(members, await call.client.pipeline(*commands), strict=True):
             status = parse_status(reply) if isinstance(reply, bytes) else None
             if status is not None and cluster_of(status).matches(cluster_of(own)):
                 statuses.append(status)
@@ -64,7 +64,7 @@ async def _ask_members(call: ApiCall, own: NodeStatus) -> tuple[list[NodeStatus]
 
 
 async def clients(call: ApiCall) -> HttpResponse:
-    """Answers the fields of `CLIENT LIST`, without the connection that asks."""
+    """Returns the fields of `CLIENT LIST`, without the connection that asks."""
     lines = (await call.client.call("CLIENT", "LIST")).splitlines()
     others = (line for line in lines if not line.startswith(b"id=%d " % call.client.id))
     shown = [
@@ -75,7 +75,7 @@ async def clients(call: ApiCall) -> HttpResponse:
 
 
 async def slow_commands(call: ApiCall) -> HttpResponse:
-    """Answers the entries of `SLOWLOG GET`, the newest first."""
+    """Returns the entries of `SLOWLOG GET`, the newest first."""
     names = ("id", "date_s", "duration_us", "words", "address", "name")
     entries = await call.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
     return json_response([dict(zip(names, entry, strict=True)) for entry in entries])
