@@ -75,6 +75,15 @@ async def test_a_first_member_may_report_its_data_id_before_the_order_is_sent():
     assert sent.member == VOTER
 
 
+async def test_a_removal_is_not_repeated_for_a_member_that_may_be_a_later_one():
+    """Without a data id, the member that was meant cannot be told from its replacement."""
+    unknown = member(2, "h:2", data_id="")
+    script = Script(cluster(unknown), cluster(VOTER))
+    with pytest.raises(CommandFailure, match="member 2 has another data directory"):
+        await carry_out(removal(unknown), script)
+    assert len(script.sent) == 1
+
+
 @pytest.mark.parametrize(
     ("options", "is_done"),
     [

@@ -7,6 +7,7 @@ no leader, which nodes are not members, and which cannot be reached from here.
 from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
+from quorate.admin.survey import best_informed, is_status_of
 from quorate.client.connection.ask import leader_among
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import is_connection_refused, member_subject
@@ -41,16 +42,14 @@ def explanation(
             lines.append("a node that runs and does not answer may wait for a disk that hangs")
         return lines, False
     leader = leader_among(statuses)
-    # Both the list of members that a cluster starts with and the empty list of a node that has not
-    # joined yet have index 0.
-    newest = leader or max(statuses, key=lambda s: (len(s.members) > 0, s.configuration_index))
+    newest = best_informed(statuses)
     if not newest.members:
         text = (
             f"node {newest.id} is not a member of a cluster yet: run `quorate member add "
             f"{newest.client_address}`, with the addresses of the cluster's nodes as --servers"
         )
         return [text], False
-    members = [status for status in statuses if _is_member(status, newest)]
+    members = [s for s in statuses if any(is_status_of(member, s) for member in newest.members)]
     non_members = [status for status in statuses if status not in members]
     found = summarize({status.id: _findings_beside(leader, status) for status in members})
     answering = {status.id for status in members}
@@ -284,15 +283,6 @@ def _is_cut_off(
     reasons = [link.trouble for status in members for link in status.links if link.to == member.id]
     reasons.append(errors.get(member.client_address, ""))
     return any(reasons) and not any(map(is_connection_refused, reasons))
-
-
-def _is_member(status: NodeStatus, newest: NodeStatus) -> bool:
-    """Whether a node is the member with its id, and has that member's data."""
-    member = next((member for member in newest.members if member.id == status.id), None)
-    if member is None:
-        return False
-    # The first members' data ids are not known at once. A node that knows members has its data.
-    return status.data_id == member.data_id if member.data_id else bool(status.members)
 
 
 def _describe_non_member(status: NodeStatus, newest: NodeStatus) -> str:

@@ -8,7 +8,13 @@ from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure
 from quorate.admin.one_cluster import common_cluster, only_cluster
 from quorate.client.connection.access import Access
-from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask_status, read_status
+from quorate.client.connection.ask import (
+    AccessRefusedError,
+    NoAnswerError,
+    ask_status,
+    leader_among,
+    read_status,
+)
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.wire.cluster_identity import ClusterIdentity
 
@@ -62,6 +68,21 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
         found |= {status.data_id: status for status in only_cluster(cluster, forwarded)}
         to_ask = {member.client_address for member in _missing(found)} - asked
     return Survey(sorted(found.values(), key=lambda status: (status.id, status.data_id)), errors)
+
+
+def best_informed(statuses: Sequence[NodeStatus]) -> NodeStatus:
+    """Returns the status of the leader, or else the one with the newest list of members."""
+    # Both the list of members that a cluster starts with and the empty list of a node that has not
+    # joined yet have index 0.
+    newest = max(statuses, key=lambda status: (bool(status.members), status.configuration_index))
+    return leader_among(statuses) or newest
+
+
+def is_status_of(member: MemberStatus, status: NodeStatus) -> bool:
+    """Whether a status comes from this member, and not from a node with its id and other data."""
+    # The first members' data ids are not known at once. A node that knows members has its data.
+    has_its_data = status.data_id == member.data_id if member.data_id else bool(status.members)
+    return status.id == member.id and has_its_data
 
 
 def _missing(found: Mapping[str, NodeStatus]) -> list[MemberStatus]:

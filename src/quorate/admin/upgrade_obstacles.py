@@ -7,7 +7,7 @@ entries. So each voter has to have what the leader had at an earlier survey.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from quorate.admin.survey import Survey
+from quorate.admin.survey import Survey, best_informed, is_status_of
 from quorate.client.connection.ask import leader_among
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.summary import SharedFinding, summarize
@@ -39,13 +39,11 @@ def same_leader(earlier: Survey, later: Survey) -> bool:
 def member_states(earlier: Survey, later: Survey) -> list[MemberState]:
     """Describes all members, in the order of their ids."""
     leader = leader_among(later.statuses)
-    informed = leader or max(
-        later.statuses, key=lambda s: (len(s.members) > 0, s.configuration_index), default=None
-    )
+    members = best_informed(later.statuses).members if later.statuses else ()
     goal = leader_among(earlier.statuses) if same_leader(earlier, later) else None
     states = []
-    for member in sorted(informed.members if informed else (), key=lambda member: member.id):
-        status = next((each for each in later.statuses if _is_of(member, each)), None)
+    for member in sorted(members, key=lambda member: member.id):
+        status = next((each for each in later.statuses if is_status_of(member, each)), None)
         if status is not None:
             problem = _problem_of(member, status, leader, goal)
         elif any(each.id == member.id for each in later.statuses):
@@ -54,12 +52,6 @@ def member_states(earlier: Survey, later: Survey) -> list[MemberState]:
             problem = "does not answer"
         states.append(MemberState(member, status, problem))
     return states
-
-
-def _is_of(member: MemberStatus, status: NodeStatus) -> bool:
-    # The first members' data ids are not known at once. A node that knows members has its data.
-    has_its_data = status.data_id == member.data_id if member.data_id else bool(status.members)
-    return status.id == member.id and has_its_data
 
 
 def _problem_of(

@@ -219,9 +219,8 @@ async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> 
         # Without a leader, or after many failures, a wrong password is not checked.
         if isinstance(error, AccessRefusedError | UncheckedLoginError):
             refusals[server] = str(error)
-        elif isinstance(
-            error.__cause__, ConnectionRefusedError
-        ):  # a timeout may be a throttled login
+        # Only a refused connection shows that the member has stopped: a login may be throttled.
+        elif isinstance(error.__cause__, ConnectionRefusedError):
             refusals.pop(server, None)
         return None
     refusals.pop(server, None)

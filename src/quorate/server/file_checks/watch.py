@@ -21,7 +21,7 @@ from quorate.storage.store import Store
 
 CHECK_S = 1.0
 PROBE_S = 300.0
-"""The time between probes of a member. It is long: only older releases do not probe us too."""
+"""The time between probes of a member. It can be long, since current releases probe too."""
 PROBE_AGAIN_S = 3.0
 """The time between probes while a handshake fails because of a certificate."""
 

@@ -11,7 +11,7 @@ import logging
 import resource
 import signal
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 
 import msgspec
@@ -184,24 +184,6 @@ def _set_allocator(option: int, value: int) -> None:
     change = getattr(ctypes.CDLL(None), "mallopt", None)
     if change is not None:  # only glibc has it
         change(option, value)
-
-
-def fatal_error(context: Mapping[str, object]) -> BaseException | None:
-    """Returns the error for which a server has to end; None if it can go on.
-
-    An error in the server's own code is fatal, because the state after it is unknown. The event
-    loop names the callback, protocol or task that it ran. An error without any is the late result
-    of one operation, such as a connection or a look-up whose caller has ended, and harms nothing.
-
-    Args:
-        context: what the event loop reports, see `asyncio.loop.call_exception_handler`.
-    """
-    error = context.get("exception")
-    if not isinstance(error, BaseException):
-        return RuntimeError(str(context.get("message")))
-    future = context.get("future")
-    is_late_result = isinstance(future, asyncio.Future) and not isinstance(future, asyncio.Task)
-    return None if is_late_result and isinstance(error, OSError) else error
 
 
 @contextlib.contextmanager

@@ -2,10 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Mapping
 from typing import TypeVar
-
-from quorate.server.process.setup import fatal_error
 
 ResultT = TypeVar("ResultT")
 
@@ -64,6 +62,24 @@ class StopRequest:
             task.result()
         elif self.failure is None:
             log.warning("ending before all clients have what they wait for")
+
+
+def fatal_error(context: Mapping[str, object]) -> BaseException | None:
+    """Returns the error for which a server has to end; None if it can go on.
+
+    An error in the server's own code is fatal, because the state after it is unknown. The event
+    loop names the callback, protocol or task that it ran. An error without any is the late result
+    of one operation, such as a connection or a look-up whose caller has ended, and harms nothing.
+
+    Args:
+        context: what the event loop reports, see `asyncio.loop.call_exception_handler`.
+    """
+    error = context.get("exception")
+    if not isinstance(error, BaseException):
+        return RuntimeError(str(context.get("message")))
+    future = context.get("future")
+    is_late_result = isinstance(future, asyncio.Future) and not isinstance(future, asyncio.Task)
+    return None if is_late_result and isinstance(error, OSError) else error
 
 
 async def _run_until(

@@ -97,9 +97,8 @@ class Site:
         try:
             return await self._call(views.metrics, request, resources)
         except HttpError as error:
-            if (
-                error.status == HTTPStatus.UNAUTHORIZED
-            ):  # not for the console, which has its own form
+            # The console's calls get no challenge, because the console has its own login form.
+            if error.status == HTTPStatus.UNAUTHORIZED:
                 error.headers = _CHALLENGE
             raise
 
