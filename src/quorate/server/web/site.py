@@ -125,9 +125,8 @@ class Site:
             stack.callback(client.close)
             if not running.node.gateway.is_unauthenticated(client.id):  # no password is needed
                 check_host(request, self._own_names)
-            if (
-                access.login
-            ):  # not pipelined: after a refusal, other commands would run as `default`
+            # Not pipelined: after a refusal, the next commands would run as `default`.
+            if access.login:
                 await client.call(*access.login)
             response = await handler(ApiCall(request, client, access, running.node, running.store))
             if isinstance(response.body, Download):  # its pieces come through the client
