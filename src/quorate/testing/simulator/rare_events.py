@@ -250,7 +250,7 @@ RARE_EVENTS = (
         lambda _session, write, *_: not write.submissions,
     ),
     RareEvent("a Clerk's session has expired", Writes, "_session_expired"),
-    RareEvent("a Clerk's write times out", Writes, "give_up"),
+    RareEvent("a Clerk's write times out", Writes, "abandon"),
     RareEvent("a Clerk's fence is lost", Writes, "fence_lost"),
     RareEvent("a Clerk fences a write that timed out", Writes, "fenced"),
     RareEvent("a Clerk's request for a session is lost", Writes, "opening_lost"),

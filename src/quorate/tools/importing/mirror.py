@@ -14,7 +14,7 @@ A command that touches any of them is not repeated, and the keys that it writes 
 import sqlite3
 from typing import Any, NamedTuple
 
-from quorate.client.core.pipelines.sender import counted
+from quorate.client.core.pipelines.sender import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
 from quorate.protocol.doubles import parse_double
 from quorate.tools.importing.deadlines import HeldDeadlines
@@ -236,7 +236,7 @@ class Mirror:
 def _request(together: list[_QueuedChange]) -> Words:
     if len(together) == 1:
         return together[0].arguments
-    return [b"QUORATE.EXEC", b"0", *counted([change.arguments for change in together])]
+    return [b"QUORATE.EXEC", b"0", *flatten_commands([change.arguments for change in together])]
 
 
 def _results(together: list[_QueuedChange], reply: Any) -> list[Any]:  # noqa: ANN401 - a reply

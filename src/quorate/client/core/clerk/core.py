@@ -162,7 +162,7 @@ class ClerkCore:
     def _stop_sending(self, call: ReadCall | WriteCall) -> None:
         match call:
             case WriteCall():
-                self._writes.give_up(call)
+                self._writes.abandon(call)
             case ReadCall():
                 call.has_ended = True
                 self._unsent_reads.pop(call.ticket, None)

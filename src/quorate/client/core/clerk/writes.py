@@ -226,7 +226,7 @@ class Writes:
 
     # ------------------------------------------------------------------ abandoned writes and fences
 
-    def give_up(self, write: WriteCall) -> None:
+    def abandon(self, write: WriteCall) -> None:
         """Stops sending a write whose caller no longer waits."""
         self._unnumbered.pop(write.ticket, None)
         self._to_resend.pop(write.ticket, None)
