@@ -72,3 +72,9 @@ def test_methods_on_keys_are_ordinary_functions():
     assert not inspect.iscoroutinefunction(Clerk.put)
     assert inspect.iscoroutinefunction(AsyncClerk.put)
     assert AsyncClerk.put.__doc__ == Clerk.put.__doc__ is not None
+
+
+@pytest.mark.parametrize("kind", [Clerk, AsyncClerk])
+def test_help_shows_the_result_of_a_method(kind):
+    assert inspect.signature(kind.get_or_none).return_annotation == bytes | None
+    assert inspect.get_annotations(kind.delete)["return"] is bool

@@ -5,9 +5,20 @@ and `AsyncClerk` a coroutine function.
 """
 
 import functools
+import inspect
 import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    get_args,
+    overload,
+)
 
 from quorate.client.clerk.handles.modes import Async, Blocking, Mode_co
 from quorate.client.clerk.handles.source import HandleSource
@@ -47,6 +58,15 @@ class ClerkMethod(Generic[Arguments, Result]):
         def __get__(self, clerk: object, owner: type) -> object: ...
 
 
+def _describe(function: Callable[..., Any], build: Builder) -> None:
+    """Gives a function the docstring and parameters of `build`, and its operation's result type."""
+    functools.update_wrapper(function, build)
+    signature = inspect.signature(build)
+    (result,) = get_args(get_args(signature.return_annotation)[0])
+    function.__annotations__ = build.__annotations__ | {"return": result}
+    vars(function)["__signature__"] = signature.replace(return_annotation=result)
+
+
 class BaseClerk(HandleSource[Mode_co]):
     """The base of both Clerks; `Clerk` describes the arguments."""
 
@@ -55,7 +75,8 @@ class BaseClerk(HandleSource[Mode_co]):
         super().__init_subclass__()
         for name in vars(BaseClerk):
             if isinstance(method := getattr(cls, name, None), ClerkMethod):
-                function = functools.wraps(method.build)(cls._executing(method.build))
+                function = cls._executing(method.build)
+                _describe(function, method.build)
                 function.__qualname__ = f"{cls.__qualname__}.{name}"
                 setattr(cls, name, function)
 
