@@ -187,6 +187,8 @@ class Import:
     def suspended(self):
         """Lets the import lag."""
         self.process.send_signal(signal.SIGSTOP)
+        # Until one thread has received the signal, the others run, and may reconnect to the source.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         try:
             yield
         finally:
