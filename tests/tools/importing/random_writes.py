@@ -1,6 +1,7 @@
 """A seeded mix of the write commands of Redis and Valkey, on few keys so that they interact.
 
-A release that lacks a command refuses it, and so does a key of another type.
+A release that lacks a command refuses it, and so does a key of another type. All members of
+the sorted sets $x have the same score.
 """
 
 import random
@@ -28,6 +29,7 @@ HSETEX $h FNX PX $t FIELDS 1 $m $n; HGETEX $h PX $t FIELDS 1 $m; HGETEX $h PERSI
 ZADD $z $f $m $f $m $f $m; ZADD $z GT $f $m; ZADD $z INCR $f $m; ZINCRBY $z $f $m; ZREM $z $m
 ZPOPMIN $z; ZPOPMAX $z 2; ZMPOP 1 $z MIN; BZPOPMIN $z 0.002; ZREMRANGEBYRANK $z 0 0
 ZREMRANGEBYSCORE $z (1 2; ZREMRANGEBYLEX $z [1 [2; ZRANGESTORE $z $z 0 5; ZDIFFSTORE $z 2 $z $z
+ZADD $x 0 $m 0 $m 0 $m 0 $v; ZREMRANGEBYLEX $x [1 (4; ZRANGESTORE $z $x (2 [6 BYLEX
 ZUNIONSTORE $z 3 $z $z $e WEIGHTS $f $f $f; ZINTERSTORE $z 2 $z $z AGGREGATE MAX
 GEOADD $g $f $f $m; GEOSEARCHSTORE $z $g FROMLONLAT 0 0 BYRADIUS 900 km STOREDIST
 GEORADIUS $g 0 0 500 km STORE $g; GEORADIUSBYMEMBER $g $m 500 km STOREDIST $z
@@ -44,7 +46,7 @@ _KINDS = "slehzgp"
 
 class RandomWrites:
     def __init__(self, client, seed, without=()):
-        self._common = [words for words in _COMMON if not set(words) & set(without)]
+        self._common = [w for w in _COMMON if not any(text in " ".join(w) for text in without)]
         self._client = client
         self._rng = random.Random(seed)
 

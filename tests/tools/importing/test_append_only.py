@@ -79,8 +79,8 @@ def comparable(client):
 def test_cluster_has_what_the_server_loads(target, tmp_path, kind, preamble, seed):
     options = (*APPEND_ONLY, "--aof-use-rdb-preamble", preamble, "--appendfilename", 'é "a".aof')
     with running_source(*options, kind=kind) as source:
-        # Redis leaves open what ZREMRANGEBYLEX removes among members with different scores.
-        writes = RandomWrites(source, seed, without=("STOREDIST", "ZREMRANGEBYLEX"))
+        # The sorted sets $z have different scores, so the import refuses a range by bytes on them.
+        writes = RandomWrites(source, seed, without=("STOREDIST", "ZREMRANGEBYLEX $z"))
         source.must("FUNCTION", "LOAD", library("old"))
         writes.send(1500)
         rewrite(source)
@@ -101,6 +101,26 @@ def test_cluster_has_what_the_server_loads(target, tmp_path, kind, preamble, see
     assert comparable(target) == expected
     assert target.must("FCALL", "new", 0) == 1
     assert "not found" in str(target.call("FCALL", "old", 0))
+
+
+@pytest.mark.parametrize(
+    ("command", "written"), [("ZREMRANGEBYLEX z [1 [2", "z"), ("ZRANGESTORE d z [1 [2 bylex", "d")]
+)
+def test_range_by_bytes_among_different_scores_is_refused(target, command, written):
+    """Redis found the member 1 and the cluster did not, and the status was 0."""
+    with running_source(*APPEND_ONLY) as source:
+        source.must("ZADD", "z", 1, "1", 2, "6", 3, "0", 4, "00", 5, "7")
+        assert source.must(*command.split()) == 1
+        assert source.must("ZRANGESTORE", "all", "z", "-", "+", "BYLEX") >= 4
+        source.must("PING")  # the writes are in the file
+        error = error_of(run(target, source.directory))
+        assert f"'{written}' cannot be imported" in error
+        assert "different scores" in error
+        assert target.must("EXISTS", written) == 0
+        assert target.must("ZCARD", "all") == (0 if written == "z" else 5)
+        rewrite(source)
+        assert succeeds(target, source.directory, "--replace") == ""
+        assert target.contents() == source.contents()
 
 
 def test_nothing_expires_before_the_last_command(target, tmp_path):

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from itertools import groupby, islice
 from typing import Any
 
+from quorate.client.core.pipelines.sender import counted
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.aof.losses import Losses
 from quorate.tools.importing.comparison import scan
@@ -96,7 +97,7 @@ class AofReplay:
         queues, self._queues = self._queues, {}
         self._queued = self._queued_bytes = 0
         for database, changes in queues.items():
-            commands = [arguments for change in changes for arguments in change.commands]
+            commands = [_request(arguments) for change in changes for arguments in change.commands]
             replies = iter(self._target.write(database, commands) if commands else [])
             for change in changes:
                 refusals = [_refusal(arguments, next(replies)) for arguments in change.commands]
@@ -161,7 +162,40 @@ class AofReplay:
             raise ImportFailedError(f"the cluster refuses {arguments[0].decode()}: {reply}")
 
 
+def _score_probes(arguments: Words) -> list[Words]:
+    """Returns reads of the lowest and the highest score, if a command needs them to be equal.
+
+    Redis defines a range by bytes only among equal scores. Otherwise the members that it finds
+    depend on the encoding of the set, and the cluster may find others.
+    """
+    match arguments:
+        case [b"ZREMRANGEBYLEX", name, low, high]:
+            pass
+        case [b"ZRANGESTORE", _, name, low, high, *rest] if b"BYLEX" in map(bytes.upper, rest):
+            pass
+        case _:
+            return []
+    if {low, high} == {b"-", b"+"}:
+        return []
+    return [[b"ZRANGE", name, rank, rank, b"WITHSCORES"] for rank in (b"0", b"-1")]
+
+
+def _request(arguments: Words) -> Words:
+    """Returns the command, in one transaction with its probes if it has any."""
+    probes = _score_probes(arguments)
+    return [b"QUORATE.EXEC", b"0", *counted([*probes, arguments])] if probes else arguments
+
+
 def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
+    """Returns why the reply to a `_request` shows a failure; None if it does not."""
+    if isinstance(reply, list) and _score_probes(arguments):
+        lowest, highest, reply = reply
+        if isinstance(lowest, list) and isinstance(highest, list) and lowest[1:] == highest[1:]:
+            return _refusal(arguments, reply)
+        return (
+            f"{arguments[0].decode()} has used a range by bytes among different scores, where the "
+            "result is undefined; a rewrite (BGREWRITEAOF) removes that command"
+        )
     check_fatal(reply)
     if isinstance(reply, Exception):
         return str(reply)
