@@ -1,12 +1,16 @@
 """The parts of an import that need no server."""
 
 import contextlib
+import socket
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.eventually import HANG_S
 
 from quorate.cli.transfer.import_source import Server, parse_source
+from quorate.client.connection.access import ANONYMOUS
+from quorate.tools.importing.connection import ImportConnection
 from quorate.tools.importing.reports import ImportFailedError
 from quorate.tools.importing.spool import SEGMENT_BYTES, ChangeSpool
 from quorate.transfer.records import SourceError
@@ -94,3 +98,14 @@ def test_spool_keeps_the_order_across_its_files_and_has_a_limit(tmp_path):
         spool.write(piece * 2)
         with pytest.raises(ImportFailedError, match="--spool-limit"):
             spool.write(b"x")
+
+
+def test_reply_of_a_source_may_be_larger_than_that_of_a_node():
+    """`DUMP` of a collection has no limit."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        with contextlib.closing(ImportConnection(address, ANONYMOUS, HANG_S)) as connection:
+            with server.accept()[0] as source:
+                source.sendall(b"$3000000000\r\n")
+            with pytest.raises(ConnectionResetError, match="it has closed"):
+                connection.replies(1)

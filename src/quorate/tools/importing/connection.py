@@ -7,9 +7,11 @@ from quorate.client.connection.blocking import BlockingConnection
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect_blocking
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReplyParser
+from quorate.wire.resp_client import ReplyLimits, ReplyParser
 
 CONNECT_TIMEOUT_S = 5.0
+_LIMITS = ReplyLimits(max_reply_bytes=2**50)
+"""No limit in practice: `DUMP` returns a whole collection of the source in one reply."""
 
 
 class ReplyError(Exception):
@@ -44,7 +46,7 @@ class ImportConnection(BlockingConnection):
 
     def __init__(self, address: str, access: Access, timeout_s: float) -> None:
         connected = connect_blocking(parse_address(address), timeout_s=CONNECT_TIMEOUT_S)
-        parser = ReplyParser(error=lambda line: ReplyError(line.decode(errors="replace")))
+        parser = ReplyParser(_LIMITS, error=lambda line: ReplyError(line.decode(errors="replace")))
         super().__init__(connected, address, access.tls, parser)
         self.timeout_s = timeout_s
         # Without a user, as Redis before release 6 expects it.
