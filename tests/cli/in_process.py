@@ -18,7 +18,7 @@ from quorate.cli.main import run
 
 def quorate(*arguments, stdin=b"", env=None):
     """Runs `quorate ARGUMENTS...` to its end, and returns what `subprocess.run` would."""
-    if arguments[:1] in {("serve",), ("up",)}:  # they take the streams of their process for good
+    if arguments[:1] in {("serve",), ("up",)}:  # they replace their process's streams
         return running.quorate(*arguments, stdin=stdin, env=env)
     arguments = list(map(str, arguments))
     with _variables(env or {}), _own_signal_handlers(), _streams(stdin) as (stdout, stderr):

@@ -1,4 +1,4 @@
-"""What `quorate bench` makes of its options and of its measurements."""
+"""How `quorate bench` plans loads from its options, and reports its measurements."""
 
 import click
 import msgspec

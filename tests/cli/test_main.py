@@ -1,4 +1,4 @@
-"""What holds for all commands: usage errors, output streams, environment variables."""
+"""Rules for all commands: usage errors, output streams, environment variables."""
 
 import os
 import subprocess

@@ -1,3 +1,5 @@
+"""A damaged `cluster.json` is refused with its reason."""
+
 import pytest
 
 from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError

@@ -1,4 +1,4 @@
-"""The histogram of `quorate bench`, beside a sorted list."""
+"""The histogram of `quorate bench`, compared with a sorted list."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -65,7 +65,7 @@ def directory(tmp_path):
 
 
 def found(directory):
-    return find_nodes(directory, FILE, patience_s=0)
+    return find_nodes(directory, FILE, wait_s=0)
 
 
 def places(nodes, directory):

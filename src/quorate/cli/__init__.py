@@ -1,1 +1,1 @@
-"""The `quorate` command. Each command is a module that is imported only when it is called for."""
+"""The `quorate` command. Each command is a module that is imported only when it is used."""

@@ -1,4 +1,4 @@
-"""`python -m quorate.cli`: the command where its script is not installed."""
+"""`python -m quorate.cli`: runs the command without its installed script."""
 
 from quorate.cli.main import main
 

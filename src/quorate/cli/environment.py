@@ -26,7 +26,7 @@ def variables_of(parameter: click.Parameter) -> list[str]:
 
 
 def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
-    """Warns of each variable that begins with `QUORATE_` and that no command reads."""
+    """Yields a warning for each variable that begins with `QUORATE_` and that no command reads."""
     candidates = [
         name
         for name in sorted(environment)
@@ -34,7 +34,7 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     ]
     if set(candidates) <= {*_OF_ALL_COMMANDS}:
         return
-    # All others belong to `serve`, which is slow to import: `quorate get` usually does without.
+    # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.
     from difflib import get_close_matches  # noqa: PLC0415
 
     from quorate.cli.serve.command import serve  # noqa: PLC0415

@@ -106,7 +106,7 @@ def cli(ctx: click.Context) -> None:
 
 
 def main(context_object: object = None) -> NoReturn:
-    """Sets the process up, runs its command line, and ends it.
+    """Sets up the process, runs its command line, and exits.
 
     Args:
         context_object: the object of click's context; `serve` expects a `ServerEnvironment`.
@@ -120,7 +120,7 @@ def main(context_object: object = None) -> NoReturn:
 
 
 def _import_without_collection(module: str) -> None:
-    """Modules are never garbage, so the collector skips them: now, later, and at the exit."""
+    """Imports a module, and exempts its objects from all garbage collections: they never die."""
     gc.disable()
     importlib.import_module(module)
     gc.freeze()

@@ -1,6 +1,6 @@
 """`quorate put`, `append`, `incr`, `get`, `delete`, `ttl` and `scan`: operations of a Clerk.
 
-The exit status tells the outcome of the operation.
+The exit status reports the outcome of the operation.
 """
 
 import contextlib
@@ -42,7 +42,7 @@ def _to_bytes(_ctx: click.Context, _parameter: click.Parameter, text: str) -> by
 
 
 def _to_bytes_or_stdin(_ctx: click.Context, _parameter: click.Parameter, text: str) -> bytes:
-    """Does as `_to_bytes`, but reads standard input if the argument is `-`."""
+    """Like `_to_bytes`, but reads standard input if the argument is `-`."""
     if text != "-":
         return os.fsencode(text)
     if sys.stdin is None:

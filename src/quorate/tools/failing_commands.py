@@ -1,7 +1,7 @@
 """Finds the commands in a node's log that cannot be applied, by replays in child processes.
 
-A command may raise an exception, take all memory, or never end. Only the first would leave a
-process that can tell which command it was, and none leaves a state that can be used. So a child
+A command may raise an exception, take all memory, or never end. Only an exception leaves a
+process that can report the command, and no failure leaves a usable state. So a child
 notes in shared memory which command it is applying, and after a failure another child begins again
 and skips that one. The kernel ends a child that takes too long: a handler in Python would not run
 inside compiled code.
@@ -31,7 +31,7 @@ _NO_PLACE = Place(0, 0)
 
 
 class FailedCommand(NamedTuple):
-    """A command that cannot be applied; `cause` says why, without any value."""
+    """A command that cannot be applied; `cause` says why, and contains no user data."""
 
     place: Place
     cause: str
@@ -48,8 +48,8 @@ def try_replay(
     """Replays a directory in a child process. This process must have no other threads.
 
     Args:
-        data: the directory.
-        point: up to which it is replayed.
+        data: the data directory.
+        point: the point in time at which the replay ends.
         skipped: commands that are not executed.
         describe: is called in the child with the state at that point in time.
         timeout_s: a command that takes longer has failed.

@@ -1,4 +1,4 @@
-"""`quorate up`: the life of a local cluster in the foreground."""
+"""`quorate up`: starting, running and stopping a local cluster in the foreground."""
 
 import asyncio
 import contextlib

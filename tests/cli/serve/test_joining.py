@@ -1,4 +1,4 @@
-"""A node that is to join says what it waits for, and joins when that is there."""
+"""A joining node logs what it waits for, and joins as soon as it can."""
 
 import contextlib
 import socket

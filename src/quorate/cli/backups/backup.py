@@ -22,7 +22,7 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 
 
 def _problem_with(text: str) -> str:
-    """Says why a name cannot be that of a backup; empty if it can."""
+    """Returns why the text is not a valid name for a backup; empty if it is valid."""
     if not text:
         return "the name is empty"
     if text == "-":
@@ -52,7 +52,7 @@ def _problem_with(text: str) -> str:
     type=Seconds(0.01, 86_400),
     default=60.0,
     show_default=True,
-    help="Seconds to wait without progress, as for a majority or for another backup.",
+    help="Seconds to wait without progress, such as for a majority or for another backup to end.",
 )
 def backup(
     file: Path, servers: tuple[str, ...], access: Access, timeout: float, *, force: bool
@@ -60,8 +60,8 @@ def backup(
     """Saves one consistent state of the cluster in FILE.
 
     The backup has all keys and users, with every write that was acknowledged before the command
-    began. The cluster goes on serving. If FILE is a folder, the backup gets a name of its own in
-    it. `quorate restore` makes a new cluster from a backup.
+    began. The cluster keeps serving. If FILE is a folder, the backup is saved in it under a
+    generated name. `quorate restore` makes a new cluster from a backup.
 
     To restore any point in time, archive continuously with `quorate serve --archive`.
     """

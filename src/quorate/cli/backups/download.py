@@ -50,7 +50,7 @@ WINDOW = 64
 ANSWER_TIMEOUT_S = 15.0
 """After this time without a reply, the next node is tried."""
 MAX_BROKEN_DOWNLOADS = 3
-"""From one node; then it is not tried again."""
+"""A node is not tried again after this number of its downloads have failed midway."""
 _STATUS_TIMEOUT_S = 2.0
 _PAUSE_S = 0.5
 
@@ -59,10 +59,10 @@ class SavedBackup(NamedTuple):
     """A backup that is checked and durable.
 
     Attributes:
-        path: of its file.
-        cluster_id: of the cluster.
-        last_index: of the last entry that it covers.
-        size: in bytes.
+        path: the backup file.
+        cluster_id: the id of the cluster that was saved.
+        last_index: the index of the last entry that it covers.
+        size: the file's size in bytes.
         server: the client address of the node that has sent it.
     """
 
@@ -75,11 +75,11 @@ class SavedBackup(NamedTuple):
 
 class _FailureKind(enum.Enum):
     SILENT = enum.auto()
-    """The node does not answer. It is tried again only while another one is worth waiting for."""
+    """The node does not answer. It is retried only while another node may still succeed."""
     NOT_NOW = enum.auto()
-    """It is busy, or has no majority."""
+    """The node is busy, or has no majority."""
     BROKEN = enum.auto()
-    """It has begun a backup that did not arrive whole."""
+    """The node began to send a backup, but it arrived incomplete or damaged."""
     REFUSED = enum.auto()
     """Another attempt would end the same way."""
 
@@ -108,7 +108,7 @@ def download_backup(
         servers: client addresses of nodes. Followers are tried first.
         access: TLS and the login.
         path: the file, or an existing folder for it.
-        timeout_s: how long to wait without progress. The whole may take longer.
+        timeout_s: how long to wait without progress. The whole download may take longer.
         may_replace: whether a file at `path` is replaced.
 
     Raises:
@@ -125,7 +125,7 @@ def download_backup(
 
 
 async def _followers_first(servers: Sequence[str], access: Access, timeout_s: float) -> list[str]:
-    """Orders the servers. The user may lack the permission for their status; then they stay."""
+    """Orders the nodes, followers first; the order stays if the user may not read statuses."""
     answers = await ask_each(servers, timeout_s=min(timeout_s, _STATUS_TIMEOUT_S), access=access)
     common_cluster(statuses_in(answers))
     _warn_of_wrong_date(answers)
@@ -154,7 +154,7 @@ def _rank(answer: Answer) -> int:
 def _first_success(
     servers: list[str], attempt: Callable[[str], SavedBackup], timeout_s: float
 ) -> SavedBackup:
-    """Tries the servers in turn, and again as long as one of them may yet give a backup."""
+    """Tries the nodes in turn, and repeats that while one of them may still succeed."""
     failures: dict[str, _AttemptError] = {}
     broken: Counter[str] = Counter()
     waiting_since = monotonic_us()
@@ -190,7 +190,7 @@ def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
 
 
 class _Attempts:
-    """Downloads into one file, each time from its beginning."""
+    """Downloads into one file. Each attempt starts with an empty file."""
 
     def __init__(
         self, access: Access, file: OutputFile, line: ProgressLine, timeout_s: float

@@ -17,7 +17,7 @@ from quorate.tools.failing_commands import FailedCommand, try_replay
 ResultT = TypeVar("ResultT")
 
 MAX_NEW_FAILURES = 100
-"""A search ends after this many commands that the operator has not named. Each costs a replay."""
+"""A search ends after this many failures that the operator has not named. Each costs a replay."""
 
 timeout_option = click.option(
     "--timeout",
@@ -39,7 +39,7 @@ def find_failures(
 ) -> tuple[list[Place], ResultT | None]:
     """Prints each command that fails; returns their places, and describes the state if none does.
 
-    After a command that has failed for memory, there may be none left to describe the state.
+    After a command has run out of memory, too little may be left to describe the state.
     """
     places: list[Place] = []
 

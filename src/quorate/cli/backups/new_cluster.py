@@ -19,7 +19,7 @@ from quorate.raft.configuration import Member
 def read_new_cluster(
     cluster_id: str | None, client: str | None, peer: str | None
 ) -> tuple[str | None, str | None]:
-    """Checks those of the options that are given; returns the two addresses, cleaned."""
+    """Checks the given options, and returns the normalized client and peer address."""
     try:
         client = None if client is None else read_address(client, "--client")
         peer = None if peer is None else read_address(peer, "--peer")
@@ -40,7 +40,7 @@ def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None
 
 
 def print_next_steps(cluster_id: str, member: Member, data_dir: Path) -> None:
-    """Says how to start the node, and how other nodes join it."""
+    """Prints how to start the node, and how other nodes join it."""
     addresses = (member.client_address, member.peer_address)
     insecure = "" if all(map(is_loopback, addresses)) else " --insecure"
     click.echo(

@@ -1,4 +1,4 @@
-"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot go on."""
+"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot continue."""
 
 import secrets
 import sys
@@ -163,7 +163,9 @@ def _recover(
     timeout_s: float,
 ) -> None:
     if places:
-        examine_survivor(disk, member.id, cluster_id=cluster_id, member=member)  # refuses early
+        examine_survivor(
+            disk, member.id, cluster_id=cluster_id, member=member
+        )  # fails before the replay
         recover_without(disk, places, cluster_id=cluster_id, member=member, timeout_s=timeout_s)
     else:
         make_new_cluster(disk, cluster_id=cluster_id, member=member)

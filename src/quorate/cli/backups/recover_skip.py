@@ -45,7 +45,7 @@ class PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for 
 
 
 def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
-    """Refuses unless exactly these commands of the log fail."""
+    """Raises `CommandFailure` unless exactly these commands of the log fail."""
     for place in places:
         if place.entry > data.last_index:
             raise CommandFailure(
@@ -86,7 +86,7 @@ def recover_without(
     member: Member,
     timeout_s: float,
 ) -> None:
-    """Makes the new cluster, unless that is done."""
+    """Makes the new cluster, unless an earlier run has made it."""
     data = NodeData(disk)
     if is_made(data, cluster_id):
         return
@@ -103,7 +103,7 @@ def recover_without(
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:
-    """Copies the files into a new folder among them, durably. Its parent may be another disk."""
+    """Copies the files durably into a subfolder, because the parent may be on another disk."""
     directory = Path(disk.location(""))
     unfinished = directory / _UNFINISHED_COPY
     shutil.rmtree(unfinished, ignore_errors=True)

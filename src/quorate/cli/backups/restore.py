@@ -105,7 +105,7 @@ def _write(
     archive: str,
     predecessors: tuple[Predecessor, ...],
 ) -> None:
-    """Writes the directory. After a failure it is as before, so the command can be repeated."""
+    """Writes the directory. A failure removes the new files, so the command can be repeated."""
     before = set(disk.names())
     try:
         if archive:  # so the node reports it if it is started without --archive
@@ -120,7 +120,7 @@ def _write(
         )
     except BaseException as error:
         with contextlib.suppress(StorageError):
-            # The identity goes first: with it, the rest would be taken for a node's data.
+            # Remove the identity first: while it exists, the other files look like a node's data.
             for name in sorted(set(disk.names()) - before, key=lambda name: name != FILE_NAME):
                 disk.remove(name)
         if isinstance(error, DiskFullError):

@@ -1,4 +1,4 @@
-"""What commands read the past from: a backup file, an archive, or a stopped node's data."""
+"""The sources of past states: a backup file, an archive, or a stopped node's data."""
 
 import contextlib
 from collections.abc import Iterator
@@ -165,7 +165,7 @@ def replay_source(source: Source, point: PointInTime | None) -> Replay:
 
 
 def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ()) -> None:
-    """Says how a time was understood, and what is doubtful about it."""
+    """Prints how a time was parsed, and any remarks about it."""
     if point is not None and point.date_ms is not None:
         click.echo(f"quorate: the moment is {describe_date(point.date_ms)}", err=True)
     for text in remarks:
@@ -173,7 +173,7 @@ def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ())
 
 
 def warn_of_future_date(date_ms: int) -> None:
-    """Warns if the date of a state is wrong, or else this machine's clock."""
+    """Warns if the date of a state is ahead of this machine's clock: one of them is wrong."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
         click.echo(
             f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "
@@ -213,7 +213,7 @@ def _replay(source: Source, point: PointInTime | None) -> Replay:
 
 
 def doubts_about_log(data: NodeData, index: int) -> list[str]:
-    """Returns a warning if the state at this index may not be one that the cluster has had."""
+    """Returns a warning if the entries up to this index may not all have been committed."""
     if index <= data.committed_index:
         return []
     text = (

@@ -1,4 +1,4 @@
-"""`quorate verify`: says what a backup, an archive or a data directory holds."""
+"""`quorate verify`: reports what a backup, an archive or a data directory holds."""
 
 from collections.abc import Iterator
 from itertools import zip_longest
@@ -34,7 +34,7 @@ from quorate.runtime.clock import wall_clock_ms
 @click.option(
     "--since",
     type=PointInTimeType(),
-    help="Of an archive, read only what this point in time and later ones need; as for "
+    help="Check only the part of an archive from this point in time on; written as for "
     "`quorate restore --at`.",
 )
 @click.option(
@@ -47,12 +47,12 @@ from quorate.runtime.clock import wall_clock_ms
 def verify(
     source: str, since: PointInTime | None, point: PointInTime | None, timeout_s: float
 ) -> None:
-    """Reads a backup, an archive or a data directory through, and says what it holds.
+    """Checks a whole backup, archive or data directory, and reports what it holds.
 
     It executes the whole log of an archive, and compares the state with each snapshot on the way.
     In the data directory of a stopped node, it names the commands that fail. The exit status is 1
     if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
-    nodes may go on archiving.
+    nodes may keep archiving.
     """
     if since is not None and point is not None:
         raise click.UsageError("give either --since or --at")
@@ -84,7 +84,7 @@ def verify(
 def _verify_directory(
     data: NodeData, point: PointInTime, timeout_s: float
 ) -> tuple[list[str], str]:
-    """Returns the lines that follow those on failing commands, and what is wrong."""
+    """Prints the failing commands. Returns the rest of the report, and the problem if any."""
 
     def describe(replay: Replay) -> list[str]:
         doubts = [f"warning: {text}" for text in doubts_about_log(data, replay.index)]

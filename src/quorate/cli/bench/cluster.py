@@ -40,7 +40,7 @@ _FILLING_BYTES = 2**20
 
 
 def bench_cluster(servers: Sequence[str], access: Access, plan: Plan, *, as_json: bool) -> None:
-    """Measures and prints; raises `CommandFailure` after that if anything has failed."""
+    """Runs the loads and prints the results; then raises `CommandFailure` if anything failed."""
     _allow_files(max(shape.connections for shape in plan.loads) + _OTHER_FILES)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_Run(servers, access, plan, as_json=as_json).run())

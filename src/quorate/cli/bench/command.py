@@ -26,7 +26,7 @@ _OF_DISK = {"disk", "seconds", "as_json"}
     show_default=True,
     help="How long each load runs.",
 )
-@click.option("--only", type=click.Choice(["writes", "reads"]), help="Leave the other kind out.")
+@click.option("--only", type=click.Choice(["writes", "reads"]), help="Measure only this kind.")
 @click.option(
     "--connections",
     type=WholeNumber(1, 10_000),
@@ -83,8 +83,8 @@ def bench(
     """Measures the speed of a cluster, or of a disk.
 
     With --servers, it measures writes and reads a second and their latency, in a few loads or in
-    the one that --connections, --pipeline and --rate describe. It uses keys of its own and removes
-    them. A load without --rate takes all that the cluster can give, which slows other clients down.
+    the one that --connections, --pipeline and --rate describe. It uses its own keys and removes
+    them. A load without --rate saturates the cluster, which slows other clients down.
 
     With --disk, it measures how quickly a node could write its log there.
 

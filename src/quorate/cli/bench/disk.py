@@ -25,7 +25,7 @@ _IMPLAUSIBLE_SYNC_MS = 0.02
 
 
 class DiskReport(msgspec.Struct, frozen=True):
-    """What `--json` prints."""
+    """The output of `--json`."""
 
     directory: str
     syncs: list[SyncSpeed]
@@ -33,7 +33,7 @@ class DiskReport(msgspec.Struct, frozen=True):
 
 
 def bench_disk(directory: Path, *, seconds: float, as_json: bool) -> None:
-    """Measures for this time with each size of a write, and prints the result."""
+    """Measures each write size for `seconds`, and prints the result."""
     speeds = _measure(directory, seconds)
     notes = meaning_of(speeds[0], speeds[-1])
     if as_json:
@@ -76,7 +76,7 @@ def _measure(directory: Path, seconds: float) -> list[SyncSpeed]:
 
 
 def meaning_of(small: SyncSpeed, large: SyncSpeed) -> list[str]:
-    """Says what the speeds of the smallest and the largest writes mean for a node."""
+    """Explains what the speeds of the smallest and the largest writes mean for a node."""
     latency_ms = small.latency_ms
     if latency_ms.p50 < _IMPLAUSIBLE_SYNC_MS:
         return [

@@ -20,12 +20,12 @@ _RETRY_S = 0.1
 
 
 class BenchKeys:
-    """Makes the commands on the keys.
+    """Encodes the commands that create, use and remove the keys.
 
     Attributes:
-        prefix: of all the keys.
-        value: of all the keys.
-        created: how many may exist.
+        prefix: the common prefix of the keys.
+        value: the value of every key.
+        created: the number of keys that may exist.
     """
 
     def __init__(self, plan: Plan) -> None:
@@ -36,7 +36,7 @@ class BenchKeys:
         self._format = self.prefix.encode() + b"%d"
 
     def creations(self) -> Iterator[bytes]:
-        """Yields a command for each key that creates it."""
+        """Yields the `SET` that creates each key."""
         time_to_live_s = self._plan.time_to_live_s
         for number in range(self._plan.keys):
             self.created = number + 1
@@ -53,7 +53,7 @@ class BenchKeys:
         return b"OK" if name == "SET" else self.value
 
     async def remove(self, servers: Sequence[str], access: Access) -> str:
-        """Removes the keys through any of the servers; returns why it could not, or nothing."""
+        """Removes the keys through any of the nodes. Returns the error; empty on success."""
         loop = asyncio.get_running_loop()
         timeout_s = self._plan.timeout_s
         others = cycle(servers)
@@ -62,7 +62,7 @@ class BenchKeys:
         while self.created:
             first = max(0, self.created - _KEYS_PER_DELETION)
             keys = [self._format % number for number in range(first, self.created)]
-            try:  # half of the time is left for another server
+            try:  # half of the time is left for another node
                 reply = await ask(server, b"DEL", *keys, timeout_s=timeout_s / 2, access=access)
             except AccessRefusedError as error:
                 return str(error)

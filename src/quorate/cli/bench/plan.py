@@ -10,13 +10,13 @@ from quorate.cli.common.formatting import format_bytes
 DEFAULT_CONNECTIONS = 50
 DEFAULT_KEYS = 10_000
 MAX_DATA_BYTES = 256 * 2**20
-"""The memory of the keys on each node, without `--allow-large`."""
+"""The most memory that the keys may take on each node without `--allow-large`."""
 MAX_IN_FLIGHT_BYTES = 64 * 2**20
-"""The values of all unanswered commands. A node accepts no more at a time."""
+"""The limit on the values of all unanswered commands. A node accepts no more at a time."""
 
 _DEFAULT_DATA_BYTES = 16 * 2**20
 _KEY_BYTES = 400
-"""The memory of one of the keys with its name and its time to live, without its value."""
+"""The memory of one key with its name and its time to live, without its value."""
 _DEFAULT_SHAPES = ((1, 1), (DEFAULT_CONNECTIONS, 1), (DEFAULT_CONNECTIONS, 16))
 _COMMANDS = {"writes": ("SET",), "reads": ("GET",), None: ("SET", "GET")}
 
@@ -44,7 +44,7 @@ class LoadShape(msgspec.Struct, frozen=True):
 
 
 class Plan(NamedTuple):
-    """All that `quorate bench` does to a cluster; `seconds` is the duration of each load."""
+    """The loads and keys of one run; `seconds` is the duration of each load."""
 
     loads: list[LoadShape]
     seconds: float

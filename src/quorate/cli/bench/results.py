@@ -1,4 +1,4 @@
-"""What `quorate bench` has measured on a cluster, and how it is told."""
+"""What `quorate bench` has measured on a cluster, and how it is printed."""
 
 from collections import Counter
 
@@ -10,7 +10,7 @@ from quorate.tools.bench.latencies import Latencies, Percentiles
 from quorate.tools.bench.stopwatch import Stopwatch
 
 MAX_ERROR_KINDS = 20
-"""Further texts of errors are counted together."""
+"""Errors beyond this number of distinct texts are counted together."""
 BUSY_SHARE = 0.85
 """A generator that was busy for more of the time has probably limited the load."""
 
@@ -22,8 +22,8 @@ class LoadTally:
     """Records the outcomes of a load.
 
     Attributes:
-        latencies: of the commands that have succeeded.
-        errors: how many have failed, by the reason.
+        latencies: the latencies of successful commands.
+        errors: the number of failed commands for each reason.
     """
 
     def __init__(self) -> None:
@@ -96,7 +96,7 @@ def format_latencies(latency_ms: Percentiles | None) -> str:
 
 
 def format_headings(width: int) -> str:
-    """Returns two lines; `width` is that of the longest name of a load."""
+    """Returns two lines; `width` is the length of the longest load name."""
     return (
         f"{'':{width + 12}}{'latency in ms':>32}\n"
         f"{'load':{width}}{'per second':>12}{LATENCY_HEADINGS}{'errors':>9}"
@@ -111,7 +111,7 @@ def format_row(result: LoadResult, width: int) -> str:
 
 
 def notes_on(results: list[LoadResult]) -> list[str]:
-    """Returns the lines below the table: all errors, and what else makes a figure misleading."""
+    """Returns the lines below the table: errors, and notes on misleading figures."""
     notes = []
     for result in results:
         problems = [f"{n:,} failed: {escape(text.encode())}" for text, n in result.errors.items()]

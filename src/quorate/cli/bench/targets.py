@@ -19,7 +19,7 @@ class Targets(NamedTuple):
     """Where a load goes.
 
     Attributes:
-        servers: get its connections.
+        servers: the addresses that the load connects to.
         leader: the status of the leader.
     """
 

@@ -1,4 +1,4 @@
-"""`quorate acknowledge`: ends a finding about the past on all nodes."""
+"""`quorate acknowledge`: clears a finding about a past event on all nodes."""
 
 import asyncio
 
@@ -19,7 +19,7 @@ from quorate.protocol.replies import ErrorReply
 @cluster_options
 @answer_timeout_option
 def acknowledge(finding: str, servers: tuple[str, ...], access: Access, timeout: float) -> None:
-    """Ends a finding about the archive that you accept, on all nodes.
+    """Accepts a finding about the archive, and clears it on all nodes.
 
     A later loss or gap is reported again. The exit status is 1 if a node was not reached.
     """

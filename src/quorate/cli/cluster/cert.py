@@ -1,4 +1,4 @@
-"""`quorate cert`: makes an authority, and certificates for nodes and clients."""
+"""`quorate cert`: makes a certificate authority, and certificates for nodes and clients."""
 
 import functools
 import ipaddress
@@ -119,7 +119,7 @@ def cert(ctx: click.Context) -> None:
     "hosts",
     metavar="HOST",
     multiple=True,
-    help="A further name or address for all nodes, such as a load balancer's. May be repeated.",
+    help="An additional name or address for all nodes, such as a load balancer's. May be repeated.",
 )
 @_days_option(CERTIFICATE_DAYS)
 @_in_folder
@@ -132,7 +132,7 @@ def cluster(
     hosts: tuple[str, ...],
     days: int,
 ) -> None:
-    """Makes all that a secure cluster needs.
+    """Makes everything that a secure cluster needs.
 
     That is a certificate authority, a certificate for each node and for a client, and the file
     admin-password. An existing authority, keys and password are kept. Only their owner can read
@@ -210,7 +210,7 @@ def node(*, tls_dir: Path, number: int, hosts: tuple[str, ...], cluster_id: str,
 def client(*, tls_dir: Path, name: str, days: int) -> None:
     """Makes NAME.crt for a client, by default client.crt.
 
-    Nodes with --tls-auth-clients ask for it. It proves neither a node nor a user.
+    Nodes with --tls-auth-clients ask for it. It identifies neither a node nor a user.
     """
     if _name(name).lower().startswith("node-"):
         raise ConfigError(f"names such as {name} are for nodes: choose another one")
@@ -270,7 +270,7 @@ def _name(text: str) -> str:
 
 
 def _hosts(texts: Iterable[str]) -> list[str]:
-    """Returns the names for a certificate. Clients have several for the loopback interface."""
+    """Returns the names for a certificate, with all usual aliases of a loopback address."""
     hosts = [_host(part.strip()) for text in texts for part in text.split(",")]
     is_local = any(is_loopback(f"[{host}]:1") for host in hosts)
     return [*hosts, "localhost", "127.0.0.1", "::1"] if is_local else hosts

@@ -26,8 +26,8 @@ from quorate.protocol.status import NodeStatus
 
 _ANSWER_TIMEOUT_S = 2.0
 _POLL_S = 0.1
-_PATIENCE_S = 5.0
-"""For a leader, for a node that does not answer, and for the quarantine of one that differs."""
+_STALL_TIMEOUT_S = 5.0
+"""How long to wait for a leader, for a silent node, or for the quarantine of one that differs."""
 
 
 @click.command()
@@ -70,7 +70,7 @@ async def _compare(servers: Sequence[str], access: Access, timeout_s: float) -> 
                     await _begin(leader, servers, access)
                 if leader is not None and result.is_progressing:
                     progress_at = clock()
-            if clock() >= min(deadline, progress_at + _PATIENCE_S):
+            if clock() >= min(deadline, progress_at + _STALL_TIMEOUT_S):
                 break
             await asyncio.sleep(_POLL_S)
     if result is None:
@@ -83,7 +83,7 @@ async def _compare(servers: Sequence[str], access: Access, timeout_s: float) -> 
 
 
 async def _begin(leader: NodeStatus, servers: Sequence[str], access: Access) -> None:
-    """Asks the leader for a round, directly or through another node. The statuses show it."""
+    """Asks the leader to start a round, directly or through another node."""
     if leader.comparison is None:
         raise CommandFailure(
             f"the leader, node {leader.id}, has a release that cannot compare: upgrade all nodes",

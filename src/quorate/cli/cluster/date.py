@@ -45,7 +45,7 @@ def date(
     """Compares the cluster's date with the clocks of its nodes.
 
     Keys expire by that date. If it is wrong, the command says what --correct and --advance would
-    do, and its exit status is 1. It does no harm to repeat either.
+    do, and its exit status is 1. Both options are safe to repeat.
     """
     if correct and advance:
         raise click.UsageError("give either --correct or --advance")

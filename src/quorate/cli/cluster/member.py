@@ -203,12 +203,12 @@ async def rejoin(leader: LeaderClient, *, server: str, force: bool) -> str:
 @member.command()
 @_node_argument
 @click.option("--force", is_flag=True, help="Heal it although it is not quarantined.")
-@click.option("--learner", is_flag=True, help="An interrupted attempt has removed a learner.")
+@click.option("--learner", is_flag=True, help="It was a learner before an interrupted attempt.")
 @_leader_command
 async def heal(leader: LeaderClient, *, node: int, force: bool, learner: bool) -> str:
     """Gives a quarantined node the data of the others.
 
-    The member is removed; the node moves its files into a folder of its data directory, begins
+    The member is removed; the node moves its files into a folder of its data directory, starts
     again without data, and is added. It needs no restart. If this is interrupted, run it again.
     """
     with _shown_progress(node) as watch:
@@ -237,7 +237,7 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 @member.command("raise-level")
 @_leader_command
 async def raise_level(leader: LeaderClient) -> str:
-    """Lets the cluster use what its present release has and earlier ones have not.
+    """Raises the feature level, which turns on the features of the current release.
 
     All nodes need this release first. Nodes of earlier releases cannot come back afterwards. A
     level that is still a draft needs `quorate serve --preview-level` on all nodes.
@@ -274,7 +274,7 @@ def _show_waiting(complaint: str) -> None:
 
 @contextlib.contextmanager
 def _shown_progress(node: int) -> Iterator[Watch]:
-    """Gives a function that shows on a terminal how much of the log a learner has."""
+    """Yields a function that shows on a terminal how much of the log a learner has."""
     line = ProgressLine()
 
     def show(status: NodeStatus) -> None:

@@ -60,13 +60,13 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         snapshots_sending: the progress of snapshots that it is sending to followers.
         client_address: where it serves clients; the address that was asked if it did not answer.
         pid: its process id.
-        level: of the cluster, as far as the node has applied the log.
+        level: the cluster's feature level, as far as the node has applied the log.
         latest_level: the latest level that the node offers.
         build: whether its core is `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
-        certificates: those that it uses for new connections.
-        archive: as the node saw it last; None also without `--archive`.
-        findings: what is wrong.
+        certificates: the certificates that it uses for new connections.
+        archive: the archive's state as the node last saw it; also None without `--archive`.
+        findings: the problems that it reports.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
 
@@ -124,7 +124,7 @@ def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json:
 
 
 async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> list[NodeReport]:
-    """Asks each of these servers; those that do not answer are asked through the others."""
+    """Asks each node for its status. A node that does not answer is asked through the others."""
     answers = await ask_each(servers, timeout_s=timeout_s, access=access)
     check_admitted(answers)
     for answer in answers:
@@ -192,7 +192,7 @@ def _shown_role(report: NodeReport) -> str:
 
 
 def describe_builds(reports: Sequence[NodeReport]) -> str:
-    """Says which nodes run compiled; nothing if none has answered."""
+    """Returns a line on which nodes run the compiled core; empty if none has answered."""
     nodes: dict[str, list[str]] = {}
     for report in reports:
         if report.build is not None:
@@ -205,7 +205,7 @@ def describe_builds(reports: Sequence[NodeReport]) -> str:
 
 
 def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
-    """Says how to go on with an upgrade. When all nodes offer a level, a finding does."""
+    """Returns the next step of a partial upgrade. Once all nodes offer a level, a finding does."""
     # A node that has just started has not read the level yet.
     known = {r.id: (r.level or 1, r.latest_level or 1) for r in reports if r.last_applied}
     level = max((level for level, _ in known.values()), default=1)
@@ -300,7 +300,7 @@ def print_tables(
     """Prints tables of the nodes, and of the snapshots, archives and certificates that they have.
 
     Args:
-        reports: one for each node.
+        reports: one report for each node.
         file: where to print them.
         is_terminal: whether to lay them out for a terminal, or plainly for other programs.
         width: the width of the terminal in columns; None to ask the terminal.

@@ -35,7 +35,7 @@ PEER_PORT_DISTANCE = 1000
 """A node's peer port is this much higher than its client port."""
 _MAX_NODES = 16
 _RELEASE_TIMEOUT_S = 3.0
-"""How long to wait for the ports and directories of a cluster that was killed a moment ago."""
+"""How long to wait for the ports and directories of a cluster that has just been killed."""
 
 
 @click.command()
@@ -144,21 +144,21 @@ def _open(
     kept = ClusterFile.load(directory)
     if kept is not None:
         _check_is_same(directory, kept, base_port, nodes)
-        lock.enter_context(locked(directory, patience_s=_RELEASE_TIMEOUT_S))
+        lock.enter_context(locked(directory, wait_s=_RELEASE_TIMEOUT_S))
     file = kept or _new_cluster(base_port or DEFAULT_BASE_PORT, nodes or DEFAULT_NODES)
-    patience_s = 0.0 if kept is None else _RELEASE_TIMEOUT_S
-    found = find_nodes(directory, file, patience_s=patience_s)
+    wait_s = 0.0 if kept is None else _RELEASE_TIMEOUT_S
+    found = find_nodes(directory, file, wait_s=wait_s)
     _check_can_start(directory, found.members)
     for node in filter(_is_ours, found.members):
         for address in (node.member.client, node.member.peer):
-            if not becomes_free(_port(address), within_s=patience_s):
+            if not becomes_free(_port(address), within_s=wait_s):
                 raise LocalClusterError(
                     f"{address} is in use: stop the program that uses it"
                     + (", or choose another --base-port" if kept is None else "")
                 )
     if kept is None:
         file.save(directory)
-        lock.enter_context(locked(directory, patience_s=0.0))
+        lock.enter_context(locked(directory, wait_s=0.0))
     click.echo(
         f"{'new' if kept is None else 'existing'} cluster {file.cluster_id} of "
         f"{len(found.members)} nodes in {directory}"
@@ -243,7 +243,7 @@ async def _run(cluster: LocalCluster, found: LocalNodes) -> None:
 
 
 def _why_not_started(cluster: LocalCluster, node: LocalNode) -> str:
-    """Says why this command does not start a member, and what the user has to run."""
+    """Returns why this command does not start a member, and what the user has to run."""
     member = node.member
     if node.is_running:
         return f"already running, clients {member.client}, peers {member.peer}"

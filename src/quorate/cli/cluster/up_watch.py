@@ -42,8 +42,8 @@ async def watch(cluster: LocalCluster, stop: asyncio.Event) -> None:
         await asyncio.gather(serving, return_exceptions=True)
 
 
-def _is_other(member: MemberStatus, known: MemberStatus | None) -> bool:
-    """Whether these are two members; the data id of a cluster's first members may still be ""."""
+def _is_different_member(member: MemberStatus, known: MemberStatus | None) -> bool:
+    """Whether these are different members. A founding member's data id may still be empty."""
     return known is None or len({member.data_id, known.data_id} - {""}) > 1
 
 
@@ -108,10 +108,10 @@ class _Reporter:
             return
         members = {member.id: member for member in leader.members}
         for node, before in self._members.items():
-            if _is_other(before, members.get(node)):
+            if _is_different_member(before, members.get(node)):
                 self._report_removal(NodeId(node))
         for node, member in members.items():
-            if self._members and _is_other(member, self._members.get(node)):
+            if self._members and _is_different_member(member, self._members.get(node)):
                 click.echo(f"node {node}: joined the cluster, clients {member.client_address}")
         self._members = members
         self._servers = [

@@ -31,7 +31,7 @@ _PAUSE_S = 0.15
 _HEADINGS = ("id", "role", "client", "version", "latest level", "release", "state")
 
 
-def _demand_check(ctx: click.Context, _parameter: click.Parameter, is_given: bool) -> None:  # noqa: FBT001 - click's signature
+def _require_check(ctx: click.Context, _parameter: click.Parameter, is_given: bool) -> None:  # noqa: FBT001 - click's signature
     if not is_given:
         raise click.UsageError(
             "this command only checks, because nodes are upgraded by restarting them with the new "
@@ -46,13 +46,13 @@ def _demand_check(ctx: click.Context, _parameter: click.Parameter, is_given: boo
     is_flag=True,
     expose_value=False,
     is_eager=True,
-    callback=_demand_check,
+    callback=_require_check,
     help="Say what the next step is, and whether it is safe now. Required.",
 )
 @click.option(
     "--node",
     type=NodeNumber(),
-    help="Ask whether this node can be stopped now, whatever release it has.",
+    help="Ask whether this node can be stopped now, regardless of its release.",
 )
 @click.option(
     "--wait",
@@ -79,8 +79,8 @@ def upgrade(
     nothing is left to do.
     """
     release = Release(version("quorate"), LEVELS)
-    look = partial(survey, servers, timeout_s=timeout, access=access)
-    verdict = asyncio.run(_wait_until_safe(look, release, node, wait))
+    take_survey = partial(survey, servers, timeout_s=timeout, access=access)
+    verdict = asyncio.run(_wait_until_safe(take_survey, release, node, wait))
     if as_json:
         click.echo(msgspec.json.format(msgspec.json.encode(verdict)))
     else:
@@ -91,30 +91,30 @@ def upgrade(
 
 
 async def _wait_until_safe(
-    look: Callable[[], Awaitable[Survey]], release: Release, node: int | None, wait_s: float
+    take_survey: Callable[[], Awaitable[Survey]], release: Release, node: int | None, wait_s: float
 ) -> UpgradeVerdict:
     now = asyncio.get_running_loop().time
     deadline = now() + wait_s
-    told = ""
+    reported = ""
     while True:
-        verdict = await _check(look, release, node)
+        verdict = await _check(take_survey, release, node)
         if verdict.is_safe or verdict.step == "other-release" or now() >= deadline:
             return verdict
-        if verdict.obstacles[0] != told:
-            told = verdict.obstacles[0]
-            click.echo(f"waiting: {told}", err=True)
+        if verdict.obstacles[0] != reported:
+            reported = verdict.obstacles[0]
+            click.echo(f"waiting: {reported}", err=True)
 
 
 async def _check(
-    look: Callable[[], Awaitable[Survey]], release: Release, node: int | None
+    take_survey: Callable[[], Awaitable[Survey]], release: Release, node: int | None
 ) -> UpgradeVerdict:
     """Surveys the cluster until the step is safe, for `_CATCH_UP_S` at most."""
     now = asyncio.get_running_loop().time
-    earlier = await look()
+    earlier = await take_survey()
     deadline = now() + _CATCH_UP_S
     while True:
         await asyncio.sleep(_PAUSE_S)
-        later = await look()
+        later = await take_survey()
         verdict = judge(earlier, later, release, node)
         is_settled = verdict.is_safe or verdict.step == "other-release"
         if is_settled or now() >= deadline or not same_leader(earlier, later):

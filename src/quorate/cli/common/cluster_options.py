@@ -66,7 +66,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def optional_cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Does as `cluster_options`, but `servers` is empty if none are given."""
+    """Like `cluster_options`, but `servers` is empty if none are given."""
     return _add_options(command, _OPTIONS | {"servers": _OPTIONS["servers"] | {"required": False}})
 
 
@@ -112,7 +112,7 @@ def _add_options(
 def _tls_files(
     directory: Path | None, ca: Path | None, cert: Path | None, key: Path | None
 ) -> tuple[Path | None, ...]:
-    """Returns the arguments of `client_context`; the folder has those that no option names."""
+    """Returns the arguments of `client_context`; the folder supplies files without an option."""
     crl = None
     if directory is not None and ca is None:
         ca = directory / "ca.crt"

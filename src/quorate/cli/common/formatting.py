@@ -56,7 +56,7 @@ def print_rich_table(
         file: where to print the table.
         width: the width of the terminal in columns; None to ask the terminal.
     """
-    # This import takes a tenth of a second, so commands in a pipe do without it.
+    # This import takes a tenth of a second, so commands in a pipe skip it.
     from rich import box  # noqa: PLC0415
     from rich.console import Console  # noqa: PLC0415
     from rich.table import Column, Table  # noqa: PLC0415

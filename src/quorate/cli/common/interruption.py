@@ -1,4 +1,4 @@
-"""For commands that have to remove an unfinished file when they are told to stop."""
+"""Signal handling for commands that have to remove an unfinished file when they are stopped."""
 
 import contextlib
 import signal

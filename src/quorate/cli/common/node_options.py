@@ -36,7 +36,7 @@ def parse_members(texts: Sequence[str]) -> tuple[Member, ...]:
 
 
 def _read_members(texts: Sequence[str]) -> Iterator[Member]:
-    """Parses the members: each text has one member, or several."""
+    """Parses the members. Each text has one or more."""
     before, *parts = _MEMBER_BEGINNING.split(" ".join(texts))
     if before.strip() or (texts and not parts):
         raise ConfigError(f"bad member {before.strip()!r}: {_MEMBER_FORM}")

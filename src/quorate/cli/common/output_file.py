@@ -13,13 +13,13 @@ from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
 
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
-"""What file systems without hard links answer."""
+"""The errors of file systems without hard links."""
 
 
 class OutputFile:
-    """A temporary file beside the place of the final one, which only its owner can read.
+    """A temporary file in the destination's folder. Only its owner can read it.
 
-    Everything raises `CommandFailure` if the place cannot be used.
+    All methods raise `CommandFailure` if the destination cannot be written.
 
     Args:
         path: a file, or an existing folder.
@@ -34,7 +34,7 @@ class OutputFile:
             self._is_folder = path.is_dir()
             if not self._is_folder:
                 _check_file(path, may_replace=may_replace)
-            self._target = Path(os.path.realpath(path))  # a link goes on pointing to it
+            self._target = Path(os.path.realpath(path))  # keeps a symbolic link valid
             self._folder = self._target if self._is_folder else self._target.parent
             self._descriptor, name = tempfile.mkstemp(".part", ".quorate-backup-", self._folder)
         self._temporary = Path(name)
@@ -62,7 +62,7 @@ class OutputFile:
         """Makes the file durable under its name, and returns its path.
 
         Args:
-            name_in_folder: if a folder was given. It gets a number if the name is taken.
+            name_in_folder: the name to use if the path is a folder; numbered if it is taken.
         """
         with self._explained_errors():
             os.fsync(self._descriptor)
@@ -89,7 +89,7 @@ class OutputFile:
         return next(name for name in names if self._rename_if_free(self._folder / name))
 
     def _rename_if_free(self, path: Path) -> bool:
-        """Renames the file unless the name is taken, which a link finds out atomically."""
+        """Renames the file unless the name is taken. A hard link checks that atomically."""
         try:
             path.hardlink_to(self._temporary)
         except FileExistsError:

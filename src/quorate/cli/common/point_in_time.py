@@ -1,8 +1,8 @@
-"""Reads the point in time of `--at` as people type or paste it: exactly, or not at all.
+"""Reads the point in time of `--at` as people type or paste it, and never guesses.
 
-A text is a day, a time and a zone, in the orders that `_FORMS` lists. Whatever has two readings is
-refused. `datetime.fromisoformat` and `dateutil` are not used, because they guess: the first takes
-`14.03` for a fraction of a second and `14-03` for a zone.
+A text is a day, a time and a zone, in the orders that `_FORMS` lists. An ambiguous text is refused.
+`datetime.fromisoformat` and `dateutil` are not used, because they guess: the first takes `14.03`
+for a fraction of a second and `14-03` for a zone.
 """
 
 import re
@@ -77,7 +77,7 @@ def parse_point_in_time(text: str) -> PointInTime:
     """Returns the point in time that a text names. A time without a zone is local.
 
     Raises:
-        ValueError: with advice.
+        ValueError: the text is invalid or ambiguous; the message has advice.
     """
     text = " ".join(text.split())
     if line := _log_line(text):
@@ -130,7 +130,7 @@ def _day(parts: dict[str, str]) -> date:
 
 
 def _hour(parts: dict[str, str]) -> int:
-    """Returns the hour from 0 to 23, and refuses a time that has two readings."""
+    """Returns the hour from 0 to 23, and refuses an ambiguous time."""
     hour, half, minute = int(parts["hour"] or 0), parts["half"].lower(), parts["minute"]
     has_zone = parts["offset"] or parts["zone"]
     is_like_file_name = parts["before"] in {"_", "-"}
@@ -152,7 +152,7 @@ def _hour(parts: dict[str, str]) -> int:
 
 
 def _in_zone(shown: datetime, parts: dict[str, str]) -> datetime:
-    """Returns the one instant at which the clocks of the named zone show this."""
+    """Returns the one instant at which the clocks of the named zone show this time."""
     name = parts["zone"]
     if parts["offset"]:
         return shown.replace(tzinfo=_fixed_zone(parts["offset"]))

@@ -14,11 +14,11 @@ class Advance(Protocol):
 
 @contextlib.contextmanager
 def progress(total: int) -> Iterator[Advance]:
-    """Shows on a terminal how many runs are done and how many have failed; else shows nothing."""
+    """Shows on a terminal how many runs are done and how many have failed."""
     if not sys.stderr.isatty():
         yield lambda name, *, failed: None  # noqa: ARG005 - there is no bar to update
         return
-    # This import takes a tenth of a second, so runs without a terminal do without it.
+    # This import takes a tenth of a second, so runs without a terminal skip it.
     from rich.console import Console  # noqa: PLC0415
     from rich.progress import (  # noqa: PLC0415
         BarColumn,

@@ -1,4 +1,4 @@
-"""One line on a terminal that tells how far a command has come."""
+"""One line on a terminal that shows a command's progress."""
 
 import os
 import sys
@@ -13,7 +13,7 @@ _DEFAULT_COLUMNS = 80
 
 
 class ProgressLine:
-    """A line on standard error that is overwritten; nothing unless that is a terminal."""
+    """A line on standard error that is overwritten. It is shown only on a terminal."""
 
     def __init__(self) -> None:
         self._next_update_at = 0
@@ -25,7 +25,7 @@ class ProgressLine:
             click.echo(f"{_CLEAR_LINE}{text[: columns - 1]}", nl=False, err=True)
 
     def update(self, text: str) -> None:
-        """Shows a text, unless the last update was a moment ago."""
+        """Shows a text, unless the last update was less than 0.1 s ago."""
         if (now := monotonic_us()) >= self._next_update_at:
             self._next_update_at = now + _UPDATE_PERIOD_US
             self.show(text)

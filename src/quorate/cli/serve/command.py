@@ -273,8 +273,8 @@ class _ServeCommand(click.Command):
     type=Size(),
     default=f"{_LIMITS.node_spool_bytes // 2**30}GiB",
     envvar="QUORATE_MAX_SPOOL_BYTES",
-    help="Disk for the input of clients that send a pipeline without reading its replies; 0 for "
-    "none.",
+    help="Disk space for the input of clients that send a pipeline without reading its replies; "
+    "0 for none.",
 )
 @click.option(
     "--memory",
@@ -307,7 +307,7 @@ class _ServeCommand(click.Command):
     "--archive",
     metavar="FOLDER|s3://BUCKET/PREFIX",
     envvar="QUORATE_ARCHIVE",
-    help="Copy the log and snapshots there all the time, so that `quorate restore` can bring back "
+    help="Copy the log and snapshots there continuously, so that `quorate restore` can bring back "
     "any point in time. Give it on every node; the nodes may share one location.",
 )
 @click.option(
@@ -419,7 +419,7 @@ def _read_again(arguments: tuple[str, ...]) -> tuple[ServerConfig, list[Path]]:
 def _stop_when_stdin_closes(timeout_s: float) -> None:
     _wait_for_end_of_stdin()
     os.kill(os.getpid(), signal.SIGTERM)
-    # The event loop handles SIGTERM. If it hangs, the process must end all the same.
+    # The event loop handles SIGTERM. If it hangs, the process must still end.
     time.sleep(timeout_s)
     os.kill(os.getpid(), signal.SIGKILL)
 

@@ -14,7 +14,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.runtime.files.text_files import TextError, read_text
 
 _TYPOGRAPHIC = "\u00a0\u2018\u2019\u201c\u201d"
-"""A space and quotes that come with text from a web page, and look like plain ones."""
+"""A space and quotes that look like plain ones, as in text pasted from a web page."""
 
 _Texts = tuple[str, ...] | str | None
 """A list of strings, or one string with all values, as on the command line."""

@@ -20,7 +20,7 @@ from quorate.server.process.log_lines import LineFormat, json_line, text_line
 
 LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
 IS_RUNNING = "quorate.is_running"
-"""In the `meta` of a context: a running node reads its options again, and keeps its log."""
+"""A key of `Context.meta`, set when a running node reads its options again and keeps its log."""
 LOG_FORMAT_VARIABLE = "QUORATE_LOG_FORMAT"
 _LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
 """The beginnings of the lines that the `quorate` command prints."""

@@ -1,4 +1,4 @@
-"""Reads the options of a running `quorate serve` again, with the code of its start."""
+"""Reads the options of a running `quorate serve` again, with the code that a start uses."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -12,19 +12,19 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.identity import Identity
 
 _READ_AGAIN_US = 60_000_000
-"""While no file changes and nothing is wrong."""
+"""The interval between reads while no file changes and there is no problem."""
 
 ReadOptions = Callable[[], tuple[ServerConfig, list[Path]]]
 """Returns the configuration and the files that it comes from, or raises what a start would."""
 
 
 class NextStartReader:
-    """A `NextStart`.
+    """Implements `NextStart`: finds out whether the node would start again.
 
     Args:
         running: the configuration of this start.
-        files: from which that was read.
-        read_options: does so again.
+        files: the files that this configuration was read from.
+        read_options: reads the options again.
     """
 
     def __init__(self, running: ServerConfig, files: list[Path], read_options: ReadOptions) -> None:
@@ -77,7 +77,7 @@ class NextStartReader:
 
 
 def _stamp(file: Path) -> object:
-    """Returns a value that changes with the file's content and rights."""
+    """Returns a value that changes with the file's content and permissions."""
     try:
         found = file.stat()
     except OSError as error:

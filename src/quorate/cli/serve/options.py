@@ -167,8 +167,8 @@ def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> Ser
     """Makes the configuration, with limits that the node's memory allows.
 
     Args:
-        options: all of them.
-        given: the names of those that the operator has set; they stay as they are.
+        options: all options, defaults included.
+        given: the names of the options that the operator has set; they are not lowered.
 
     Raises:
         ConfigError: see `server_config`.
@@ -249,7 +249,7 @@ def _public_address(kind: str, own: str, listened: Sequence[str]) -> str:
 def _check_exposure(
     public: str, tls: TlsSettings | None, password: bytes | None, *, is_allowed: bool
 ) -> str:
-    """Returns what a public address lacks, if that is allowed; empty if it lacks nothing."""
+    """Returns which protection a public address lacks, or raises if that is not allowed."""
     remedies = {}
     if tls is None:
         remedies["has no TLS"] = "--tls-dir (see `quorate cert`)"

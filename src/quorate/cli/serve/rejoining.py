@@ -1,12 +1,12 @@
-"""`quorate serve --rejoin`: a node without data takes its place in the cluster again by itself.
+"""`quorate serve --rejoin`: a node without data rejoins its cluster without an operator.
 
 The node does what an operator would do, and only while its directory has neither an entry nor a
 snapshot. So no data is ever discarded, and a member that was removed stays out with its data.
 
-1. The server starts as one of a new cluster, and ends when a member says that the cluster exists:
-   at once, or later if the members were down (`server.founding`). It has no vote meanwhile.
+1. The node starts as a founder of a new cluster, and stops when a member says that the cluster
+   exists: at once, or later if the members were down (`server.founding`). It has no vote meanwhile.
 2. The directory gets a new identity without members, as `--join` makes it. Such a node has no vote.
-3. The server starts again, and a thread takes the steps of `quorate member rejoin` as a client.
+3. The node starts again, and a thread takes the steps of `quorate member rejoin` as a client.
 
 After a crash, a directory with that identity and an empty log continues with step 3. Once the node
 has entries it was added, and the leader makes it a voter without its help.
@@ -50,7 +50,7 @@ log = logging.getLogger("quorate")
 
 
 def run_rejoining(config: ServerConfig, environment: ServerEnvironment) -> None:
-    """Runs a server like `run_server`, with the same errors, and lets it in if it has no data."""
+    """Like `run_server`, with the same errors, but rejoins the cluster if the node has no data."""
     others = [member.client_address for member in config.members if member.id != config.node]
     config = msgspec.structs.replace(config, rejoins=True, join=tuple(others))
     log.addFilter(partial(_cut_advice_on_lost_data, config.node))
@@ -161,14 +161,14 @@ async def _attempt(config: ServerConfig, data_id: str) -> str:
 
 
 def _access(config: ServerConfig) -> Access:
-    """Returns how this node logs in, with its present certificates."""
+    """Returns how this node logs in, with its current certificates."""
     tls = None if config.tls is None else NodeTls(config.tls, config.node, config.peer_address)
     return config.access(tls)
 
 
 @contextlib.contextmanager
 def _in_thread(work: Callable[[], Coroutine[None, None, None]]) -> Iterator[None]:
-    """Runs a coroutine in an event loop of its own, until it ends or the context is left."""
+    """Runs a coroutine in a new thread and event loop, until it ends or the context is left."""
     loop = asyncio.new_event_loop()
     task = loop.create_task(work())
 

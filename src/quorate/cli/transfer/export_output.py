@@ -17,7 +17,7 @@ _OTHER_FORMATS = (".bz2", ".csv", ".rdb", ".tar", ".tar.gz", ".tgz", ".xz", ".zi
 
 
 def problem_with_name(text: str) -> str:
-    """Says why a name cannot be that of an export; empty if it can."""
+    """Returns why the text is not a valid name for an export; empty if it is valid."""
     path = Path(text)
     if not text:
         return "the name is empty"
@@ -44,7 +44,7 @@ def is_stream(path: Path | None) -> bool:
 def open_output(
     path: Path | None, *, may_replace: bool
 ) -> Iterator[Callable[[Iterable[bytes]], None]]:
-    """Gives a function that writes all lines. A file gets its name when the context ends well.
+    """Yields a function that writes the lines. A file gets its name only if no error occurs.
 
     Raises:
         CommandFailure: the file exists, or cannot be written.

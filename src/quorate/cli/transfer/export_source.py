@@ -26,7 +26,7 @@ from quorate.transfer.snapshot import records_of
 def records_of_cluster(
     servers: Sequence[str], access: Access, *, timeout_s: float
 ) -> Iterator[Iterator[Record]]:
-    """Takes a backup into a private file, and gives its records."""
+    """Takes a backup into a private file, and yields its records."""
     with contextlib.ExitStack() as stack:
         # The file loses its name once it is open, so that not even a kill leaves it behind.
         with tempfile.TemporaryDirectory(prefix="quorate-export-") as folder:
@@ -38,7 +38,7 @@ def records_of_cluster(
 
 @contextlib.contextmanager
 def records_of_source(source: str, point: PointInTime | None) -> Iterator[Iterator[Record]]:
-    """Gives the records of a backup, or of a point in time in an archive or a data directory."""
+    """Yields the records of a backup, or of a point in time in an archive or a data directory."""
     with open_source(source) as opened:
         if isinstance(opened, BackupSource) and point is None:
             head = read_head(opened.snapshot, opened.snapshot_location)

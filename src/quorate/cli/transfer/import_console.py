@@ -14,23 +14,23 @@ from quorate.runtime.files.system_errors import cause_of
 from quorate.tools.importing.reports import ImportFailedError
 
 LOG_INTERVAL_US = 5_000_000
-"""Between two lines of progress, where they are not written over each other."""
+"""The interval between progress lines when the output is not a terminal."""
 MAX_INTERRUPTION_DELAY_S = 2
 _STDIN = 0
 
 
 class ImportConsole:
-    """Handles SIGINT, SIGTERM and SIGHUP from its creation on.
+    """Handles SIGINT, SIGTERM and SIGHUP once it is created.
 
     Args:
-        is_live: whether there is a switch, which SIGUSR1 or a line on standard input asks for. Then
-            the first interruption waits a moment for a report of progress, between two batches.
+        is_live: whether there is a switch, which SIGUSR1 or a line on standard input asks for. If
+            so, the first interrupt is deferred until the next progress report, between two batches.
     """
 
     def __init__(self, *, is_live: bool) -> None:
         self._progress = ProgressLine()
         self._logged_at = monotonic_us()
-        self._extends_deadlines = is_live
+        self._defers_interrupt = is_live
         self._is_interrupted = False
         self._is_switch_asked = False
         self._has_input = sys.stdin is not None
@@ -43,11 +43,11 @@ class ImportConsole:
             signal.signal(signal.SIGUSR1, self._ask_for_switch)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
-        if not self._extends_deadlines:
+        if not self._defers_interrupt:
             self._is_interrupted = False
             signal.alarm(0)
             raise KeyboardInterrupt
-        self._extends_deadlines, self._is_interrupted = False, True
+        self._defers_interrupt, self._is_interrupted = False, True
         signal.alarm(MAX_INTERRUPTION_DELAY_S)
 
     def _ask_for_switch(self, _number: int, _frame: FrameType | None) -> None:
@@ -104,7 +104,7 @@ class ImportConsole:
             return False
         try:
             data = os.read(_STDIN, 4096)
-        except OSError:  # nohup leaves one that cannot be read
+        except OSError:  # nohup makes standard input unreadable
             data = b""
         self._has_input = bool(data)
         return b"\n" in data

@@ -36,8 +36,8 @@ from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
 
 SWITCH_INTERVAL_S = 0.0005
-"""How soon Python lets another thread run. The one that reads the source has to wait that long
-for each record of TLS, of 16 KiB."""
+"""Python's thread switch interval. The thread that reads the source waits this long for each
+TLS record of 16 KiB."""
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -46,12 +46,12 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.argument("source")
 @cluster_options
 @click.option(
-    "--replace", is_flag=True, help="Accept a cluster with keys, and replace those of equal names."
+    "--replace", is_flag=True, help="Accept a cluster with keys, and replace keys of the same name."
 )
 @click.option(
     "--skip-unsupported",
     is_flag=True,
-    help="Name and skip what the cluster cannot take, such as streams, instead of ending.",
+    help="Report and skip unsupported data, such as streams, instead of failing.",
 )
 @click.option(
     "--single-file",
@@ -108,8 +108,8 @@ def import_(
     """Copies the data of a Redis, a Valkey or a file into a cluster.
 
     SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
-    files, an .rdb file, a file of `quorate export`, or - for standard input. A running source goes
-    on serving: its changes are followed until the switch.
+    files, an .rdb file, a file of `quorate export`, or - for standard input. A running source keeps
+    serving: its changes are followed until the switch.
     """
     try:
         server = parse_source(source)
@@ -244,7 +244,7 @@ def _reason(error: BaseException, name: str) -> str:
 
 
 def _state(error: BaseException, target: Target, live: LiveImport | None, *, replace: bool) -> str:
-    """Says what an import that has failed leaves behind, and how to begin again."""
+    """Describes what a failed import leaves behind, and how to start again."""
     if not target.has_written:
         return "Nothing was written"
     if live is None and not isinstance(error, OutdatedFilesError):

@@ -22,7 +22,7 @@ class Latencies:
     """A histogram. Its percentiles are never too low, and less than 1 % too high."""
 
     def __init__(self) -> None:
-        self._buckets: Counter[int] = Counter()  # by their upper ends
+        self._buckets: Counter[int] = Counter()  # keyed by upper bound
         self._longest_us = 0
 
     def __len__(self) -> int:

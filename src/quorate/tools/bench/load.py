@@ -31,7 +31,7 @@ _CHECK_S = 0.1
 
 
 class LoadRecorder(Protocol):
-    """Learns the outcome of each request. Times are microseconds of `monotonic_us`."""
+    """Receives the outcome of each request. Times are microseconds of `monotonic_us`."""
 
     def answered(self, due_us: int, now_us: int) -> None: ...
 
@@ -42,12 +42,12 @@ class Load:
     """Connections that send encoded commands.
 
     Args:
-        recorder: gets the outcomes.
+        recorder: receives the outcome of each request.
         timeout_s: how long the servers may be silent while the last replies are awaited.
-        expected: the only reply that is no failure; by default, all but error replies.
+        expected: the only reply that counts as a success; by default, any reply but an error.
 
     Attributes:
-        lost: the number of connections that have ended by themselves.
+        lost: the number of connections that were lost or timed out.
     """
 
     def __init__(

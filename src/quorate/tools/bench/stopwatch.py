@@ -9,7 +9,7 @@ _SCHEDSTAT = Path("/proc/self/schedstat")
 
 
 class Stopwatch:
-    """Starts when it is made."""
+    """Starts when it is created."""
 
     def __init__(self) -> None:
         self._begun_us = monotonic_us()
@@ -28,6 +28,6 @@ class Stopwatch:
 def _busy_s() -> float:
     try:
         waited_ns = int(_SCHEDSTAT.read_text().split()[1])
-    except OSError:  # only Linux tells
+    except OSError:  # only Linux has this file
         waited_ns = 0
     return time.process_time() + waited_ns / 1e9

@@ -1,4 +1,4 @@
-"""Compares the cluster's date and clocks with other clocks, because deadlines arrive as dates."""
+"""Compares the cluster's date and clocks with other clocks, because deadlines are Unix times."""
 
 from collections.abc import Callable
 
@@ -23,7 +23,7 @@ def _ahead_of_nodes_ms(target: Target, read_clock: Callable[[], int | None]) -> 
 
 
 def check_date(target: Target, console: Console) -> None:
-    """Refuses a cluster if its date is far from the clocks of its nodes, and warns of less."""
+    """Refuses a cluster with a date far from its nodes' clocks, and warns of a smaller gap."""
     ahead_ms = _ahead_of_nodes_ms(target, target.date_ms)
     text = (
         f"the cluster's date is {describe_difference(ahead_ms)} the clocks of its nodes, so "
@@ -37,7 +37,7 @@ def check_date(target: Target, console: Console) -> None:
 
 
 def warn_if_own_clock_differs(target: Target, console: Console) -> None:
-    """For files, which have no clock to compare with."""
+    """Compares the nodes with this machine's clock, for files, which have no clock."""
     if abs(ahead_ms := -_ahead_of_nodes_ms(target, wall_clock_ms)) > TOLERANCE_MS:
         console.warn(
             f"the clocks of the nodes are {describe_difference(ahead_ms)} this machine's clock. If "

@@ -1,8 +1,8 @@
 """Compares all keys of the source and the cluster: types, values and deadlines.
 
 Both sides are read by the same commands, in pages, and each key is reduced to a fingerprint. Keys
-and fields go on expiring meanwhile. So a key that differs is read again, and then without what
-expires before both sides have been read.
+and fields keep expiring meanwhile. So a key that differs is read again, ignoring data that expires
+before both sides have been read.
 """
 
 import hashlib
@@ -21,12 +21,12 @@ from quorate.transfer.translation import Key
 
 PAGE_KEYS = 250
 PAGE_MEMBERS = 100
-"""Of the first page of a collection; a longer one goes on alone, with pages ten times as long."""
+"""The size of a collection's first page. Later pages are ten times as large."""
 PAGE_BYTES = 64 * 1024
 REREADS = 3
 _EXPIRY_MARGIN_MS = 200
 _OLD_PRECISION_MS = 1000
-"""Before release 7, Redis tells only the time that a key has left."""
+"""Before release 7, Redis reports only the remaining time to live."""
 
 _Side = Source | Target
 _Reading = Generator[Words, Any, int]
@@ -73,13 +73,13 @@ class Comparison:
     """One pass over both sides.
 
     Args:
-        source: the Redis.
+        source: the Redis server.
         target: the cluster.
-        is_left_out: whether a key is not compared.
-        console: for progress.
+        is_left_out: returns whether a key is excluded from the comparison.
+        console: shows progress.
 
     Attributes:
-        keys: how many of the source were compared.
+        keys: the number of the source's keys that were compared.
     """
 
     def __init__(
@@ -92,7 +92,7 @@ class Comparison:
         self._console = console
 
     def differences(self) -> Iterator[tuple[Key, str]]:
-        """Yields each key that differs, and in what."""
+        """Yields each key that differs, with a description of the difference."""
         for database in range(DATABASES):
             has_database = self._source.has_database(database)
             if has_database:
@@ -164,7 +164,7 @@ class Comparison:
 
 
 def _run(side: _Side, database: int, readings: list[_Reading]) -> list[int]:
-    """Reads the first two pages of all keys together, and further ones alone."""
+    """Reads the first two pages of all keys together, and later pages one key at a time."""
     sums = [0] * len(readings)
 
     def step(commands: dict[int, Words]) -> dict[int, Words]:

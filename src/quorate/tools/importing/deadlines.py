@@ -26,11 +26,11 @@ HOLD_MS = 120_000
 HELD = b"%d" % LATEST_FIELD_DEADLINE_MS
 """In the year 4199."""
 _STEPS = 24
-"""The span of held deadlines moves on after this part of its length. That is also the margin for
-clocks of nodes that differ."""
+"""The window of held deadlines advances in this number of steps per length. One step is also the
+margin for differences between the nodes' clocks."""
 _ROWS_PER_WRITE = 2048
 _OF_KEY = 0
-"""In the column of fields, which are bytes."""
+"""Marks a key's own deadline in the `field` column, where fields are bytes."""
 _EARLIEST_MS = -(2**63)
 
 
@@ -38,10 +38,10 @@ class HeldDeadlines:
     """The true deadlines of what an import has written.
 
     Args:
-        ledger: keeps them.
+        ledger: the database that stores the deadlines.
         target: the cluster.
-        stale: gets the keys that may have expired too early, so that they are fetched again.
-        console: for progress.
+        stale: receives the keys that may have expired too early, so that they are fetched again.
+        console: shows progress.
         hold_ms: how far ahead deadlines are held.
     """
 
@@ -97,13 +97,13 @@ class HeldDeadlines:
                 self._copy(read[0], written[0])
 
     def of(self, key: Key, field: bytes | None = None) -> int | None:
-        """Returns the last deadline that a key or a field has got."""
+        """Returns the last deadline that was set for a key or a field."""
         query = "SELECT ms FROM {table} WHERE db = ? AND name = ? AND field = ?"
         row = self.table.run(query, *key, _OF_KEY if field is None else field).fetchone()
         return None if row is None else int(row[0])
 
     def has_field_before(self, key: Key, time_ms: int) -> bool:
-        """Whether a field has got a deadline up to this date."""
+        """Whether a field was given a deadline at or before this time."""
         query = "SELECT 1 FROM {table} WHERE db = ? AND name = ? AND field != ? AND ms <= ?"
         return self.table.run(query, *key, _OF_KEY, time_ms).fetchone() is not None
 
@@ -133,7 +133,7 @@ class HeldDeadlines:
     # ------------------------------------------------------------------ as time passes
 
     def advance(self) -> bool:
-        """Holds the deadlines that have come near. All commands of `hold` have to be executed.
+        """Holds the deadlines that have come near. Execute all commands from `hold` first.
 
         Returns:
             False if this comes too late, as after a suspended process. Then the commands since the
@@ -152,14 +152,14 @@ class HeldDeadlines:
         self._write(_EARLIEST_MS, is_held=False)
 
     def hold_again(self) -> None:
-        """Takes `release` back, because the source has changed."""
+        """Undoes `release`, because the source has changed."""
         self._is_released = False
         self._held_before_ms = max(self._held_before_ms, self._target.time_ms() + self._hold_ms)
         self._write(_EARLIEST_MS, is_held=True)
         self._mark_expired(_EARLIEST_MS)
 
     def _mark_expired(self, begin_ms: int) -> bool:
-        """Marks the keys with a deadline from then until now; returns whether then is ahead."""
+        """Marks keys that expired since `begin_ms` as stale; returns whether that time is ahead."""
         end_ms = self._target.time_ms() + self._step_ms
         query = "SELECT db, name FROM {table} WHERE ms BETWEEN ? AND ?"
         for key in self.table.run(query, begin_ms, end_ms):

@@ -24,7 +24,7 @@ from quorate.transfer.translation import Key
 _HEAD_BYTES = 512
 _GZIP = b"\x1f\x8b"
 _IS_RDB = b"is-rdb"
-"""Is added to the auxiliary fields, of which old files have none."""
+"""Marks RDB data in the auxiliary fields, because old files have no such fields."""
 _TAR_MARK = slice(257, 262)
 _AOF_ADVICE = "give the path of the file or of its folder, without a pipe or gzip"
 
@@ -34,7 +34,7 @@ class _AppendOnlyError(SourceError):
 
 
 class _PeekedStream(io.RawIOBase):
-    """A stream, with the bytes in front that were read from it to tell its kind."""
+    """A stream that first returns the bytes that were read to detect its format."""
 
     def __init__(self, head: bytes, rest: IO[bytes] | gzip.GzipFile) -> None:
         self._head = io.BytesIO(head)
@@ -55,14 +55,14 @@ def _with_head(stream: IO[bytes] | gzip.GzipFile) -> tuple[bytes, IO[bytes]]:
 
 
 def records_in(
-    file: IO[bytes], auxiliary: dict[bytes, bytes], *, takes_base: bool
+    file: IO[bytes], auxiliary: dict[bytes, bytes], *, allows_base: bool
 ) -> Iterator[Record]:
-    """Yields the records of a file, whose kind is told by its content.
+    """Yields the records of a file, and detects its format from the content.
 
     Args:
-        file: is read to its end.
-        auxiliary: gets the auxiliary fields of RDB data.
-        takes_base: whether it may be the base file of an append-only Redis.
+        file: the file, which is read to its end.
+        auxiliary: receives the auxiliary fields of RDB data.
+        allows_base: whether it may be the base file of an append-only Redis.
 
     Raises:
         SourceError: it is damaged, or of another kind.
@@ -74,8 +74,8 @@ def records_in(
         if head.startswith(rdb.SIGNATURES):
             auxiliary[_IS_RDB] = b""
             records = rdb.read_records(stream, auxiliary)
-            first = list(islice(records, 1))  # the auxiliary fields stand before it
-            if auxiliary.get(b"aof-base", b"0") != b"0" and not takes_base:
+            first = list(islice(records, 1))  # the auxiliary fields precede it
+            if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_base:
                 raise SourceError(
                     "it is the base file of an append-only Redis, and lacks the writes since the "
                     f"last rewrite: {PART_ADVICE}"
@@ -93,7 +93,7 @@ def records_in(
 
 
 def _check_end(stream: IO[bytes]) -> None:
-    """Refuses commands behind RDB data. Reading on also makes gzip check its sum."""
+    """Refuses commands after RDB data. Reading to the end also verifies gzip's checksum."""
     rest = stream.read(_HEAD_BYTES)
     is_mark = len(rest) == 40 and rest.isalnum()  # `redis-cli --rdb -` leaves it
     if rest and not is_mark:
@@ -108,11 +108,11 @@ class FileImport:
 
     Attributes:
         target: the cluster.
-        omissions: takes what the cluster does not.
-        console: of the operator.
-        directory: for temporary files; None for the usual folder.
+        omissions: handles data that the cluster does not support.
+        console: the operator's terminal or log.
+        directory: the folder for temporary files; None for the system's default.
         replaces: whether keys and libraries of the cluster may be replaced.
-        is_single: whether a file is taken alone, even if it belongs to others.
+        is_single: whether a file is imported alone, even if it belongs to others.
     """
 
     target: Target
@@ -175,7 +175,7 @@ class FileImport:
         )
 
     def _records(self, file: IO[bytes]) -> dict[bytes, bytes] | None:
-        """Writes a file; after a check of all of it, unless it is a pipe.
+        """Imports a file. Unless it is a pipe, the whole file is checked first.
 
         Returns:
             The auxiliary fields of RDB data; None for JSON Lines.
@@ -184,10 +184,10 @@ class FileImport:
         auxiliary: dict[bytes, bytes] = {}
         if file.seekable():
             start = file.tell()
-            records = records_in(file, auxiliary, takes_base=self.is_single)
+            records = records_in(file, auxiliary, allows_base=self.is_single)
             of_all = f" of {check(records, self.target, self.omissions, self.console):,}"
             file.seek(start)
-        records = records_in(file, auxiliary, takes_base=self.is_single)
+        records = records_in(file, auxiliary, allows_base=self.is_single)
         imported, expired = _write(
             records, of_all, self.target, self.omissions, self.console, replaces=self.replaces
         )
@@ -214,7 +214,7 @@ def _write(
         keys -= 1
 
     now_ms = target.time_ms()
-    # Also without `replaces`: of two lines with one key, the later one holds.
+    # Also without `replaces`: of two lines with one key, the later one wins.
     loader = Loader(target, skip, may_exist=True)
     for number, record in enumerate(records):
         if number % RECORDS_PER_REPORT == 0:

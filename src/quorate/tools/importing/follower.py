@@ -18,7 +18,7 @@ from quorate.transfer.replication import ChangeParser, Step
 from quorate.transfer.translation import Key
 
 READ_BYTES = 64 * 1024
-"""The changes that are applied at a time."""
+"""The most bytes of changes that are applied at a time."""
 MAX_FETCHED_KEYS = 256
 RECORDS_PER_ADVANCE = 5_000
 _WAIT_S = 0.1
@@ -28,14 +28,14 @@ class SourceFollower:
     """Loads the snapshot of a source, and follows its changes.
 
     Args:
-        source: for single keys.
-        link: has received the snapshot.
-        spool: has the changes behind it.
-        parser: begins at the snapshot.
+        source: the connection that fetches single keys.
+        link: the replication link that received the snapshot.
+        spool: the changes after the snapshot.
+        parser: parses the changes from the snapshot's offset on.
         target: the cluster.
         mirror: applies the changes.
-        omissions: takes what the cluster does not.
-        console: for progress.
+        omissions: handles data that the cluster does not support.
+        console: shows progress.
         replaces: whether keys and libraries of the cluster may be replaced.
     """
 
@@ -63,7 +63,7 @@ class SourceFollower:
         self._replaces = replaces
         self._read = parser.offset
         self._postponed: list[Step] = []
-        self._libraries: list[bytes | None] = []  # the names of those from the source
+        self._libraries: list[bytes | None] = []  # the names of the source's libraries
 
     @property
     def has_stale(self) -> bool:
@@ -98,13 +98,13 @@ class SourceFollower:
             self._omissions.omit(named(key), reason)
 
     def reach(self, position: SourcePosition) -> None:
-        """Applies the changes up to a position, and none behind it."""
+        """Applies the changes up to a position, and none after it."""
         for steps in self._steps_before(position):
             self._mirror.apply(steps, position.time_ms)
             self._acknowledge()
 
     def reach_without_writes(self, position: SourcePosition) -> bool:
-        """Does as `reach` while keys only expire. Returns False before a write of a client."""
+        """Like `reach` while keys only expire. Stops before a client's write and returns False."""
         for steps in self._steps_before(position):
             commands = [command for step in steps for command in step.commands]
             if any(self._mirror.is_write(*command, position.time_ms) for command in commands):
@@ -140,7 +140,8 @@ class SourceFollower:
         while remaining > 0 and (keys := mirror.stale.oldest(MAX_FETCHED_KEYS)):
             self._console.show_progress(f"fetching {counted(remaining, 'key')} anew")
             position, fetched = self._source.fetch(keys)
-            # The values fit at exactly this position: no change is then missed or applied twice.
+            # The values are valid at exactly this position: no change is then missed or applied
+            # twice.
             self.reach(position)
             self._replace(fetched)
             remaining -= max(1, len(fetched))

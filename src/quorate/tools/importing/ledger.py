@@ -1,4 +1,4 @@
-"""What an import remembers of single keys. It is in a temporary file, so memory stays bounded."""
+"""An import's state for each key, kept in a temporary file so that memory stays bounded."""
 
 import sqlite3
 import tempfile

@@ -28,12 +28,12 @@ class LiveImport:
     """One import from a connected source.
 
     Args:
-        source: the Redis.
+        source: the Redis server.
         target: the cluster.
-        plan: for the switch.
-        omissions: takes what the cluster does not.
-        console: of the operator.
-        directory: for temporary files.
+        plan: how the switch is made.
+        omissions: handles data that the cluster does not support.
+        console: the operator's terminal or log.
+        directory: the folder for temporary files.
         spool_limit: the most bytes of the snapshot, and of changes that wait.
         replaces: whether keys and libraries of the cluster may be replaced.
 
@@ -159,7 +159,7 @@ class LiveImport:
         return keys, max(0, int(auxiliary.get(b"repl-stream-db", 0)))
 
     def _release(self, mirror: Mirror) -> None:
-        """Leaves a cluster whose keys expire, if it still serves and the operator waits for it."""
+        """Restores the true deadlines, unless the cluster fails or the operator interrupts."""
         with contextlib.suppress(ImportFailedError, KeyboardInterrupt):
             self._target.abandon()
             mirror.deadlines.release()

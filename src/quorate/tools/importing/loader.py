@@ -12,7 +12,7 @@ from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRec
 from quorate.transfer.translation import Key, size_of
 
 BATCH_BYTES = 200 * 1024
-"""With one more record this is still one run of a session, as are `_BATCH_COMMANDS`."""
+"""This size plus one record still fits in one run of a session. So does `_BATCH_COMMANDS`."""
 RECORDS_PER_REPORT = 500
 _BATCH_COMMANDS = MAX_RUN_COMMANDS - 4
 _BYTES_PER_WORD = 12
@@ -26,7 +26,7 @@ def check(records: Iterable[Record], target: Target, omissions: Omissions, conso
     """
     keys = obstacles = 0
     first: tuple[Key, str] | None = None
-    last: Key | None = None  # with an obstacle
+    last: Key | None = None  # the last key with an obstacle
     with_longest_name = with_longest_member = (0, b"")
     longest = b""
     for number, record in enumerate(records):
@@ -76,14 +76,14 @@ def load_code(
 
 
 class Loader:
-    """Writes keys in batches. It fills one while the cluster executes the one before.
+    """Writes keys in batches. It fills a batch while the cluster executes the previous one.
 
     The target may be used for something else only after `flush`.
 
     Args:
         target: the cluster.
-        skip: is told once of each key that the cluster does not take, and why. If it returns, no
-            part of that key stays in the cluster.
+        skip: is called once with each key that the cluster rejects, and the reason. If it returns,
+            no part of that key stays in the cluster.
         prepare: returns what is sent in place of a command in a database.
         may_exist: whether the cluster may have keys of the same names.
     """
@@ -100,8 +100,8 @@ class Loader:
         self._skip = skip
         self._prepare = prepare
         self._may_exist = may_exist
-        self._key: Key = (0, b"")  # of the last record
-        self._is_skipped = False  # that key
+        self._key: Key = (0, b"")  # the key of the last record
+        self._is_skipped = False  # whether `_key` is skipped
         self._batch: list[Words] = []
         self._batch_bytes = 0
         self._sent: tuple[int, list[Words]] | None = None
@@ -160,7 +160,7 @@ class Loader:
         for arguments, reply in zip(commands, self._target.await_replies(), strict=True):
             if isinstance(reply, Exception):
                 check_fatal(reply)
-                if arguments[0] != b"DEL":  # the cluster has no key with a name that it refuses
+                if arguments[0] != b"DEL":  # a key with a refused name cannot exist
                     refused.setdefault(arguments[1], str(reply))
         if not refused:
             return

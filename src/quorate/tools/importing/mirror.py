@@ -1,11 +1,11 @@
-"""Repeats the changes of a source in the cluster, and notes each key for which that fails.
+"""Replays the changes of a source in the cluster, and records each key for which that fails.
 
-The cluster has the source's value of every key, but for four sets:
+The cluster has the source's value of every key, except for four sets:
 
 * *stale* keys: a command could not be repeated. They are fetched again.
-* *skipped* keys: the cluster cannot take them.
-* *foreign* keys: the cluster had them before, and the source has not.
-* *hidden* keys: the source has them, but would not give them out, because they had expired. If it
+* *skipped* keys: the cluster does not support them.
+* *foreign* keys: the cluster had them before, and the source does not have them.
+* *hidden* keys: the source has them, but did not return them, because they had expired. If it
   is a replica, its master may have extended them in time.
 
 A command that touches any of them is not repeated, and the keys that it writes become stale.
@@ -35,14 +35,14 @@ class _QueuedChange(NamedTuple):
 
 
 class Mirror:
-    """Applies steps. The order holds within each database, and for commands on several.
+    """Applies steps. It keeps the order within a database, and around commands on several.
 
     Attributes:
         stale: the keys to fetch again. The module also describes `skipped`, `foreign` and `hidden`.
-        deadlines: of all keys.
+        deadlines: the true deadlines of all keys.
         are_libraries_stale: whether the source has changed its libraries.
         writes: how many commands came from clients of the source, and not from its expiry.
-        bitfields: how many of them were `BITFIELD`.
+        bitfields: how many commands were `BITFIELD`.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Mirror:
         """By database; each inner list takes effect at one instant."""
 
     def apply(self, steps: list[Step], source_time_ms: int) -> None:
-        """Executes steps that the source has made before this date."""
+        """Executes steps that the source has made before this time."""
         for step in steps:
             together: list[_QueuedChange] = []
             last = 0
@@ -117,8 +117,8 @@ class Mirror:
         commands = translation.translate(arguments)
         if (
             commands is None
-            or self._is_unequal(written + read)
-            or self._is_unsure(database, arguments, source_time_ms)
+            or self._may_differ(written + read)
+            or self._is_ambiguous(database, arguments, source_time_ms)
         ):
             self._mark_stale(written)
             return []
@@ -148,11 +148,11 @@ class Mirror:
         is_deletion = arguments[0] in {b"DEL", b"UNLINK"} and len(arguments) == 2
         return is_deletion and (database, arguments[1]) in self.hidden
 
-    def _is_unsure(self, database: int, arguments: Words, source_time_ms: int) -> bool:
-        """Whether the command does not tell its effect on a field with a deadline.
+    def _is_ambiguous(self, database: int, arguments: Words, source_time_ms: int) -> bool:
+        """Whether the command's effect on a field with a deadline is ambiguous.
 
         Redis 7.4 sends `HINCRBYFLOAT` as `HSET`, although only the second removes a deadline. And
-        a source may take an expired field for missing before it has sent its `HDEL`. It then still
+        a source may treat an expired field as missing before it has sent its `HDEL`. It then still
         sends a command that names this field, if the command has changed another one.
         """
         match arguments:
@@ -169,7 +169,7 @@ class Mirror:
                 return self.deadlines.has_field_before((database, name), source_time_ms)
         return False
 
-    def _is_unequal(self, keys: list[Key]) -> bool:
+    def _may_differ(self, keys: list[Key]) -> bool:
         return any(key[0] >= DATABASES for key in keys) or any(
             key in each for each in self._sets if each for key in keys
         )
@@ -224,7 +224,7 @@ class Mirror:
             for together, reply in zip(queue, replies, strict=True):
                 for change, result in zip(together, _results(together, reply), strict=True):
                     # When it was queued, the failure of an earlier command was not known yet.
-                    if _has_failed(change, result) or self._is_unequal(
+                    if _has_failed(change, result) or self._may_differ(
                         change.written + change.read
                     ):
                         self._mark_stale(change.written)

@@ -1,4 +1,4 @@
-"""Tells from the other files in a data directory whether an import gets all and the latest data."""
+"""Checks the other files in a data directory for data that an import would miss."""
 
 import contextlib
 import re
@@ -43,7 +43,7 @@ def later_dump(located: Path) -> Path | None:
 def _begun_s(dump: Path) -> int:
     auxiliary: dict[bytes, bytes] = {}
     with dump.open("rb") as file:
-        next(rdb.read_records(file, auxiliary), None)  # the auxiliary fields stand before it
+        next(rdb.read_records(file, auxiliary), None)  # the auxiliary fields precede it
     second = auxiliary.get(b"ctime", b"")
     return int(second) if second.isdigit() else 0
 
@@ -69,6 +69,6 @@ def _data_directories(located: Path) -> list[Path]:
 
 
 def _written_s(located: Path) -> float:
-    """Returns the date of the last write. Redis makes an empty incr file when it starts."""
+    """Returns the time of the last write. Redis makes an empty incr file when it starts."""
     found = [path.stat() for path in paths_of(located)]
     return max((each.st_mtime for each in found if each.st_size), default=found[0].st_mtime)

@@ -6,7 +6,7 @@ fast as it comes, and then a thread moves the changes into a spool.
 No `REPLCONF listening-port` is sent. The source then lists this replica with the port 0, which
 Sentinel cannot reach, and so never promotes.
 
-`FAILOVER` looks at no port: it hands over to the first replica with an acknowledged offset equal to
+`FAILOVER` ignores the port: it hands over to the first replica with an acknowledged offset equal to
 that of the source. So the link acknowledges an offset within a command, which the source never
 has. `WAIT` is not affected, because it sends a further command to ask for acknowledgements.
 """
@@ -28,11 +28,8 @@ MAX_LINE_BYTES = 4096
 _POLL_S = 0.02
 _GREETING = [
     [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
-    [
-        b"REPLCONF",
-        b"version",
-        b"9.0.0",
-    ],  # else Valkey sends no deadlines of fields; Redis refuses it
+    # Without this, Valkey sends no deadlines of fields. Redis refuses it.
+    [b"REPLCONF", b"version", b"9.0.0"],
 ]
 _FULL_RESYNC = re.compile(rb"\+FULLRESYNC (\w+) (\d+)")
 _SNAPSHOT_HEAD = re.compile(rb"\$(?:EOF:(?P<mark>.{40})|(?P<length>\d+))")
@@ -43,15 +40,15 @@ class ReplicaLink:
     """Receives a snapshot, and then the changes.
 
     Args:
-        address: of the source.
-        access: to the source.
-        spool: gets the changes.
-        watch: tells when the source shuts down.
-        offset: of the source before the link is made.
+        address: the source's `HOST:PORT`.
+        access: TLS and the login for the source.
+        spool: receives the changes.
+        watch: reports when the source shuts down.
+        offset: the source's replication offset before the link is made.
 
     Attributes:
         history: the replication id of the source.
-        acknowledged: the offset up to which the cluster has everything. `WAIT` counts on it.
+        acknowledged: the offset up to which the cluster has everything. `WAIT` relies on it.
     """
 
     def __init__(
@@ -63,7 +60,7 @@ class ReplicaLink:
         self._access = access
         self._spool = spool
         self._watch = watch
-        # Redis takes a new replica for one at the offset 0, where a new source stands too.
+        # Redis assumes offset 0 for a new replica, which is also the offset of a new source.
         self._least_acknowledged = 1 if offset == 0 else 0
         self._connection: ImportConnection | None = None
         self._buffer = b""
@@ -148,10 +145,8 @@ class ReplicaLink:
         """Connects, and returns the reply to `PSYNC`."""
         if self._connection is not None:
             self._connection.close()
-        self._connection, self._buffer = (
-            ImportConnection(self._address, self._access, SILENCE_S),
-            b"",
-        )
+        self._connection = ImportConnection(self._address, self._access, SILENCE_S)
+        self._buffer = b""
         self._connection.call(_GREETING)
         early = [self._acknowledgement()] * self._least_acknowledged
         self._connection.send([[b"PSYNC", self.history, offset], *early])
@@ -189,7 +184,7 @@ class ReplicaLink:
         assert self._connection is not None
         connection, data = self._connection, self._buffer
         connection.timeout_s = _POLL_S
-        told, told_at, heard_at = -1, 0.0, time.monotonic()
+        reported, reported_at, heard_at = -1, 0.0, time.monotonic()
         while not self._closing.is_set():
             now = time.monotonic()
             if data:
@@ -198,10 +193,10 @@ class ReplicaLink:
             elif now - heard_at > SILENCE_S or self._watch.is_shutting_down:
                 return
             try:
-                # Each progress is told at once, which also answers `REPLCONF GETACK`. Before the
+                # Progress is reported at once, which also answers `REPLCONF GETACK`. Before the
                 # first changes, Redis may wait for an acknowledgement after the end of its child.
-                if told != self.acknowledged or now - told_at >= ACK_INTERVAL_S:
-                    told, told_at = self.acknowledged, now
+                if reported != self.acknowledged or now - reported_at >= ACK_INTERVAL_S:
+                    reported, reported_at = self.acknowledged, now
                     connection.send([self._acknowledgement()])
                 data = connection.receive()
             except TimeoutError:
@@ -210,8 +205,8 @@ class ReplicaLink:
                 return
 
     def _resume(self) -> None:
-        """Asks for the changes behind the last byte that has arrived."""
-        give_up_at = time.monotonic() + MAX_OUTAGE_S
+        """Asks for the changes after the last byte that has arrived."""
+        deadline = time.monotonic() + MAX_OUTAGE_S
         while not self._closing.is_set():
             if self._watch.is_shutting_down:
                 self._closing.wait(RETRY_PAUSE_S)
@@ -233,7 +228,7 @@ class ReplicaLink:
                         "raise its repl-backlog-size"
                     )
                 problem = _text(reply)
-            if time.monotonic() > give_up_at:
+            if time.monotonic() > deadline:
                 raise source_lost(self._address, ConnectionError(problem))
             self._closing.wait(RETRY_PAUSE_S)
 

@@ -1,4 +1,4 @@
-"""What an import tells its operator: progress, keys that it skips, and why it ends."""
+"""What an import reports to its operator: progress, keys that it skips, and why it ends."""
 
 from typing import Protocol
 
@@ -23,7 +23,7 @@ class Console(Protocol):
     def warn(self, line: str) -> None: ...
 
     def show_progress(self, line: str) -> None:
-        """May drop the line. Raises `KeyboardInterrupt` if the operator has asked for that."""
+        """Shows or drops a progress line. Raises `KeyboardInterrupt` after an interrupt."""
 
     def await_switch(self, timeout_s: float) -> bool:
         """Waits; returns whether the operator has asked for the switch since the last call."""
@@ -56,11 +56,11 @@ def what_was_imported(keys: int, libraries: int, scripts: int = 0) -> str:
 
 
 class Omissions:
-    """Ends the import at what a cluster cannot take, or names and counts it.
+    """Handles unsupported data: fails the import, or reports and counts the omission.
 
     Attributes:
-        are_allowed: whether the operator has agreed to them.
-        count: how many there were.
+        are_allowed: whether the operator has allowed omissions.
+        count: the number of omissions.
     """
 
     def __init__(self, console: Console, *, are_allowed: bool) -> None:

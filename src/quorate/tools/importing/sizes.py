@@ -1,6 +1,6 @@
-"""Finds out whether the nodes take a key or a member of some length.
+"""Finds out whether the nodes accept a key or a member of a given length.
 
-A node checks the sizes in a read as in a write, and has no command that tells its limits.
+A node checks the sizes in a read as in a write, and has no command that reports its limits.
 """
 
 import sys

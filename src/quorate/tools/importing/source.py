@@ -13,7 +13,7 @@ from quorate.transfer.translation import Key
 
 MAX_OUTAGE_S = 60.0
 SILENCE_S = 60.0
-"""As `repl-timeout` of Redis. It sends a replica something every 10 s."""
+"""The default `repl-timeout` of Redis, which sends a replica something every 10 s."""
 FIRST_REPLY_S = 10.0
 RETRY_PAUSE_S = 0.2
 MAX_FETCH_BYTES = 8 * 1024 * 1024
@@ -43,12 +43,12 @@ def source_lost(address: str, error: OSError) -> ImportFailedError:
 
 
 class SourcePosition(NamedTuple):
-    """An instant of the source.
+    """A position in the source's replication stream.
 
     Attributes:
         offset: how many bytes of changes it has made.
-        histories: its replication ids, the present and the former one.
-        time_ms: its date.
+        histories: its replication ids, the current and the previous one.
+        time_ms: its Unix time.
         is_current: false for a replica that is cut off from its master.
     """
 
@@ -62,7 +62,7 @@ class Fetched(NamedTuple):
     """A key of the source.
 
     Attributes:
-        payload: that of `DUMP`; None if the key is missing or of no use.
+        payload: the reply to `DUMP`; None if the key is missing or unsupported.
         is_hidden: whether it has expired, and is not deleted yet. Its type is then `none`.
     """
 
@@ -74,10 +74,10 @@ class Fetched(NamedTuple):
 
 
 class Source:
-    """Asks a Redis, and connects again when the connection is lost.
+    """Queries a Redis, and reconnects when the connection is lost.
 
     Attributes:
-        name: its kind and release, for people.
+        name: its product name and version, for messages.
         is_replica: whether it has a master.
         has_dates: whether it has `PEXPIRETIME`.
         has_field_deadlines: whether it has `HPEXPIRETIME`.
@@ -131,7 +131,7 @@ class Source:
         self.refuse_shard()
 
     def refuse_shard(self) -> None:
-        """Refuses a node of a Redis Cluster that has not all keys."""
+        """Refuses a node of a Redis Cluster that has only a part of the keys."""
         if not self._is_in_cluster:
             return
         shards = fields_of(self.ask(b"CLUSTER", b"INFO")).get("cluster_size")
@@ -153,7 +153,7 @@ class Source:
 
     def call(self, commands: list[Words]) -> list[Any]:
         """Returns the replies to commands that may be repeated."""
-        give_up_at = time.monotonic() + MAX_OUTAGE_S
+        deadline = time.monotonic() + MAX_OUTAGE_S
         while True:
             try:
                 if self._connection is None:
@@ -161,10 +161,10 @@ class Source:
                 replies = self._connection.call(commands)
                 for reply in replies:
                     if isinstance(reply, Exception) and str(reply).startswith(("LOADING", "BUSY ")):
-                        raise ConnectionError(str(reply))  # it passes, as an outage does
+                        raise ConnectionError(str(reply))  # temporary, like an outage
             except OSError as error:
                 self.close()
-                if is_refusal(error) or time.monotonic() > give_up_at:
+                if is_refusal(error) or time.monotonic() > deadline:
                     raise source_lost(self.address, error) from None
                 time.sleep(RETRY_PAUSE_S)
             else:
@@ -183,7 +183,7 @@ class Source:
         return not isinstance(self.call([[b"SELECT", b"%d" % database]])[0], Exception)
 
     def position(self) -> SourcePosition:
-        # No transaction: Redis 7.0 refuses each while it is above its maxmemory.
+        # No transaction: Redis 7.0 refuses all transactions while it is above its maxmemory.
         return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
     def _at_one_instant(self, commands: list[Words]) -> tuple[SourcePosition, list[Any]]:
@@ -217,7 +217,7 @@ class Source:
         )
 
     def fetch(self, keys: list[Key]) -> tuple[SourcePosition, list[Fetched]]:
-        """Returns the first of these keys, at least one, as they all are at one instant."""
+        """Fetches a prefix of these keys, at least one key, atomically."""
         probes: list[Words] = []
         for database, name in keys:
             probes += [[b"SELECT", b"%d" % database], [b"TYPE", name], [b"MEMORY", b"USAGE", name]]

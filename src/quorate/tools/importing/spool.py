@@ -10,7 +10,7 @@ from typing import IO
 from quorate.tools.importing.reports import ImportFailedError
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-"""A file that has been read is closed, which frees its room."""
+"""A file that has been read is closed, which frees its disk space."""
 
 
 def spool_is_full(limit: int) -> ImportFailedError:
@@ -24,7 +24,7 @@ class ChangeSpool:
     """The files have no names, so no other user can open them and they vanish with the process.
 
     Args:
-        directory: has the room.
+        directory: where the files are created.
         limit: the most bytes that may wait.
     """
 
@@ -56,7 +56,7 @@ class ChangeSpool:
             self._changed.notify()
 
     def read(self, most: int, timeout_s: float) -> bytes:
-        """Removes and returns the next bytes; none if none arrive in time."""
+        """Removes and returns the next bytes; empty if none arrive in time."""
         with self._changed:
             if not self._changed.wait_for(lambda: self._read < self._written, timeout_s):
                 return b""

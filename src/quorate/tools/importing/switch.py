@@ -15,14 +15,14 @@ from quorate.tools.importing.unsent import UnsentChanges
 from quorate.tools.importing.watch import SourceWatch
 
 CAUGHT_UP_S = 1.0
-"""The import has caught up when it reaches the source's present position within this time."""
+"""The import has caught up when it reaches the source's current position within this time."""
 QUIET_S = 1.0
 """A source that is not paused must have no write for this time."""
 MIN_REFRESH_INTERVAL_S = 1.0
 MAX_NAMED_DIFFERENCES = 100
 _ROUND_PAUSE_S = 0.05
 _REFRESH_SHARE = 4
-"""`DUMP` of a large value blocks the source, so fetching takes at most one part of this many."""
+"""`DUMP` of a large value blocks the source, so fetching takes at most a quarter of the time."""
 
 
 @dataclass(frozen=True)
@@ -43,7 +43,7 @@ class SwitchPlan:
 
 
 class Switch:
-    """The time from the loaded snapshot to the end."""
+    """Runs the import from the loaded snapshot to the end."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Switch:
         self._refresh_at = 0.0
         self._paused_until: float | None = None
         self._last_refusal = ""
-        self._is_master_silent = self._has_told_of_abort = False
+        self._is_master_silent = self._has_reported_abort = False
 
     def run(self) -> None:
         """Returns when both sides are equal."""
@@ -98,9 +98,9 @@ class Switch:
             self._source.unpause()
 
     def _follow(self) -> float:
-        """Reaches the source's present position, and returns how long that has taken."""
-        if self._watch.has_aborted_failover and not self._has_told_of_abort:
-            self._has_told_of_abort = True
+        """Reaches the source's current position, and returns how long that has taken."""
+        if self._watch.has_aborted_failover and not self._has_reported_abort:
+            self._has_reported_abort = True
             self._console.warn("aborted a FAILOVER of the source: its only replica is the import")
         if self._follower.has_stale and (begun := time.monotonic()) >= self._refresh_at:
             self._follower.refresh()
@@ -114,7 +114,7 @@ class Switch:
 
     def _attempt(self) -> bool:
         check_date(self._target, self._console)  # it may have jumped in an outage
-        self._follower.refresh()  # what is done now does not prolong the pause
+        self._follower.refresh()  # work done now does not prolong the pause
         begun = time.monotonic()
         if self._plan.pause_s is not None:
             self._paused_until = begun + self._plan.pause_s
@@ -156,20 +156,20 @@ class Switch:
             f"the cluster equals the source at its offset {position.offset}; the switch took "
             f"{equal_s:.2f} s. Start the programs with the addresses of the cluster"
         )
-        self._tell_of_pause()
+        self._report_pause()
         return True
 
     def _await_master(self, writes: int) -> bool:
         """Returns whether a replica still hears from its master, which sends a `PING` every 10 s.
 
-        A replica takes a silent link for a working one for a minute.
+        A replica treats a silent link as working for a minute.
         """
-        first, give_up_at = self._source.position(), time.monotonic() + SILENCE_S
+        first, deadline = self._source.position(), time.monotonic() + SILENCE_S
         self._follower.reach(first)
         if self._mirror.writes != writes:
             return True
         while (position := self._source.position()).offset == first.offset:
-            if not position.is_current or time.monotonic() > give_up_at:
+            if not position.is_current or time.monotonic() > deadline:
                 return False
             self._console.show_progress("waiting until the source hears from its master")
             self._console.await_switch(_ROUND_PAUSE_S)
@@ -239,7 +239,7 @@ class Switch:
             "let no other program write to the cluster during an import, and keep the clocks equal"
         )
 
-    def _tell_of_pause(self) -> None:
+    def _report_pause(self) -> None:
         if self._paused_until is None:
             return
         left_s = self._paused_until - time.monotonic()

@@ -20,10 +20,10 @@ from quorate.tools.importing.reports import ImportFailedError
 
 FIRST_CONTACT_US = 5_000_000
 MAX_OUTAGE_US = 60_000_000
-"""For how long no node may serve, once one has answered."""
+"""The longest outage of the whole cluster that the import survives after its first contact."""
 REPLY_TIMEOUT_S = 15.0
 
-_Call = Generator[None, None, list[Any]]
+_PendingCall = Generator[None, None, list[Any]]
 """Yields whenever it has sent something, and returns the replies."""
 
 
@@ -61,19 +61,19 @@ class Target:
         self._cluster = KnownCluster(tuple(servers))
         self._pin = ClusterPin(follows=False)
         self._connection: ImportConnection | None = None
-        self._under_way: _Call | None = None
-        self._new_route(FIRST_CONTACT_US)
+        self._under_way: _PendingCall | None = None
+        self._reset_failover(FIRST_CONTACT_US)
 
-    def _new_route(self, timeout_us: int) -> None:
+    def _reset_failover(self, timeout_us: int) -> None:
         rng = random.Random()
-        self._route = Failover(self._cluster, timeout_us, rng, self._pin)
-        self._sender = Sender(self._cluster, self._route, rng)
+        self._failover = Failover(self._cluster, timeout_us, rng, self._pin)
+        self._sender = Sender(self._cluster, self._failover, rng)
         self._database = 0
 
     def connect(self) -> None:
-        """Finds a node, and gives up soon: the addresses may be wrong."""
+        """Finds a node, with a short timeout because the addresses may be wrong."""
         self.read(0, [[b"PING"]])
-        self._new_route(MAX_OUTAGE_US)
+        self._reset_failover(MAX_OUTAGE_US)
 
     def close(self) -> None:
         if self._connection is not None:
@@ -81,7 +81,7 @@ class Target:
             self._connection = None
 
     def abandon(self) -> None:
-        """Gives up a call that was interrupted. The next write fences it in the session."""
+        """Cancels a call that was interrupted. The next write fences it in the session."""
         if self._under_way is not None:
             self._under_way.close()
             self._under_way = None
@@ -104,7 +104,7 @@ class Target:
     def date_ms(self) -> int | None:
         """Returns the date by which keys expire; None if the user may not run scripts.
 
-        The status of a node has it too, but needs the rights of an operator.
+        The status of a node has it too, but needs an operator's permissions.
         """
         (reply,) = self.read(self._database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]])
         return None if isinstance(reply, Exception) else _as_ms(reply)
@@ -125,7 +125,7 @@ class Target:
 
     def _begin(self, steps: Steps[list[Any]]) -> None:
         assert self._under_way is None
-        self._route.begin(monotonic_us(), is_linked=self._connection is not None)
+        self._failover.begin(monotonic_us(), is_linked=self._connection is not None)
         self._sender.begin()
         call = self._drive(steps)
         next(call)
@@ -134,7 +134,7 @@ class Target:
     def await_replies(self) -> list[Any]:
         call, self._under_way = self._under_way, None
         assert call is not None
-        self._route.begin(monotonic_us(), is_linked=True)  # the caller's time is no outage
+        self._failover.begin(monotonic_us(), is_linked=True)  # the caller's work is not an outage
         try:
             while True:
                 next(call)
@@ -149,14 +149,14 @@ class Target:
             (reply,) = yield from self._sender.read([select])
             if isinstance(reply, Exception):
                 raise ClusterLostError(f"the cluster refuses SELECT: {reply}")
-            self._route.settings["select"], self._database = select, database
+            self._failover.settings["select"], self._database = select, database
         send = self._sender.write if is_write else self._sender.read
         replies: list[Any] = []
         while len(replies) < len(commands):
             replies += yield from send(next_run(commands, len(replies)))
         return replies
 
-    def _drive(self, steps: Steps[list[Any]]) -> _Call:
+    def _drive(self, steps: Steps[list[Any]]) -> _PendingCall:
         try:
             step = next(steps)
             while True:

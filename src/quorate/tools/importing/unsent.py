@@ -16,7 +16,7 @@ from quorate.transfer.translation import Key
 
 
 class UnsentChanges:
-    """Has to be made before the source takes its snapshot."""
+    """Counts the source's `BITFIELD` calls. Create it before the source takes its snapshot."""
 
     def __init__(self, source: Source, target: Target, console: Console) -> None:
         self._source = source
@@ -26,11 +26,11 @@ class UnsentChanges:
         self._is_announced = False
 
     def are_possible(self, sent_calls: int) -> bool:
-        """Whether the source has executed other calls of `BITFIELD` than those that it has sent."""
+        """Whether the source has executed calls of `BITFIELD` that it has not sent."""
         return self._calls() != self._calls_before + sent_calls
 
     def announce_once(self, sent_calls: int) -> None:
-        """Tells the operator of a long switch before the writers are stopped for it."""
+        """Warns the operator of a long switch before the writers are stopped for it."""
         if not self._is_announced and self.are_possible(sent_calls):
             self._is_announced = True
             self._console.say(
@@ -46,8 +46,8 @@ class UnsentChanges:
             for names in scan(self._source, database):
                 done += len(names)
                 self._console.show_progress(f"comparing lengths: {counted(done, 'key')}")
-                questions = [[b"STRLEN", name] for name in names]
-                here, there = (s.read(database, questions) for s in (self._target, self._source))
+                commands = [[b"STRLEN", name] for name in names]
+                here, there = (s.read(database, commands) for s in (self._target, self._source))
                 for name, own, true in zip(names, here, there, strict=True):
                     if isinstance(true, int) and true != own:
                         yield database, name

@@ -1,7 +1,7 @@
-"""Watches a source for a change of master and for its shutdown, in a thread of its own.
+"""Watches a source for a change of master and for its shutdown, in a separate thread.
 
-Redis waits for its replicas in both, and the import is one. So it has to react within a moment,
-also while it loads a snapshot or waits for the cluster:
+Redis waits for its replicas in both, and the import is one. So it has to react quickly,
+even while it loads a snapshot or waits for the cluster:
 
 * `SHUTDOWN` waits for all replicas to acknowledge everything, which the import never does. So its
   link is closed meanwhile.
@@ -21,10 +21,10 @@ from quorate.tools.importing.source import FIRST_REPLY_S, Source, fields_of
 POLL_S = 0.2
 SENTINEL_DELAY_S = 60.0
 """Within this time after it has promoted a replica, Sentinel makes the old master a replica. It may
-first wait 30 s for the import, until it has found that unreachable."""
+first wait 30 s for the import, until it finds the import unreachable."""
 MAX_DEPARTED_REPLICAS = 100
 
-_QUESTIONS = [[b"info", b"server"], [b"info", b"replication"]]
+_INFO_COMMANDS = [[b"info", b"server"], [b"info", b"replication"]]
 _REPLICA = re.compile(r"ip=([^,]*),port=([1-9]\d*),")
 """An import has the port 0."""
 
@@ -34,7 +34,7 @@ class SourceWatch:
 
     Attributes:
         is_shutting_down: whether the source waits for its replicas before it stops; read-only.
-        has_aborted_failover: read-only.
+        has_aborted_failover: whether the watch has sent `FAILOVER ABORT`; read-only.
     """
 
     def __init__(self, address: str, access: Access) -> None:
@@ -62,12 +62,12 @@ class SourceWatch:
             raise self._failure
 
     def departed_replicas(self) -> list[str]:
-        """Returns those that have left the source during the import, and have not come back."""
+        """Returns the replicas that left the source during the import and have not returned."""
         with self._lock:
             return list(self._departed_at)
 
     def doubt(self, source: Source) -> str | None:
-        """Returns why the writers may go on elsewhere or later, although no writes arrive now."""
+        """Returns why writers may continue elsewhere or later, although no writes arrive now."""
         info = source.info(b"server") | source.info(b"replication")
         self._note_replicas(info)
         if "shutdown_in_milliseconds" in info:
@@ -101,13 +101,13 @@ class SourceWatch:
                     self._poll(connection)
                 finally:
                     connection.close()
-            except OSError:  # the other connections report a source that stays away
+            except OSError:  # the other connections report a source that stays down
                 self.is_shutting_down = False
                 self._closing.wait(POLL_S)
 
     def _poll(self, connection: ImportConnection) -> None:
         while not self._closing.wait(POLL_S):
-            server, replication = map(fields_of, connection.call(_QUESTIONS))
+            server, replication = map(fields_of, connection.call(_INFO_COMMANDS))
             self.is_shutting_down = "shutdown_in_milliseconds" in server
             if not replication:  # an error, as during a long script
                 continue

@@ -2,8 +2,8 @@
 
 For `quorate up`, the demo, tests and benchmarks. Each node is a `quorate serve` that ends with its
 parent: its standard input is a pipe, which the kernel closes however the parent ends. (Linux's
-`PR_SET_PDEATHSIG` would need code between fork and exec, and signals when the *thread* ends that
-started the child.)
+`PR_SET_PDEATHSIG` would need code between fork and exec, and signals when the *thread* that
+started the child ends.)
 """
 
 import asyncio
@@ -71,17 +71,17 @@ class LocalCluster:
     Leaving the context stops all nodes. Use it in one thread only.
 
     Args:
-        directory: of the cluster.
+        directory: the cluster's directory.
         file: its `cluster.json`.
-        nodes: its present members, if they are not those of the file.
-        serve_options: further options of `quorate serve` for all nodes.
+        nodes: its current members, if they differ from those in the file.
+        serve_options: additional options of `quorate serve` for all nodes.
         program: the program to run instead of the `quorate` command.
         secure: whether to use TLS and a password, with files that are made in `tls_dir`.
 
     Attributes:
         members: all members, running or not.
         tls_dir: the folder of a secure cluster, as `quorate cert cluster` makes it.
-        access: that of the administrator.
+        access: TLS and the login of the administrator.
         http_addresses: where the nodes serve HTTP; none before `add_http_ports`.
     """
 
@@ -227,10 +227,10 @@ class LocalCluster:
         self._processes.clear()
         for process in processes:
             process.terminate()
-        give_up_at = time.monotonic() + _STOP_TIMEOUT_S
+        deadline = time.monotonic() + _STOP_TIMEOUT_S
         for process in processes:
             with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(max(0.0, give_up_at - time.monotonic()))
+                process.wait(max(0.0, deadline - time.monotonic()))
             process.kill()
             _reap(process)
 

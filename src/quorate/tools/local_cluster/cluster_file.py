@@ -1,6 +1,6 @@
 """The file with which `quorate up` starts a local cluster again.
 
-It has the first members. The present ones are found in the nodes' data, see `local_members`.
+It has the founding members. The module `members` finds the current ones in the nodes' data.
 
 DIR/cluster.json    this file
 DIR/node-N/data     the data directory of node N
@@ -43,17 +43,17 @@ class LocalClusterError(Exception):
 
 
 @contextlib.contextmanager
-def locked(directory: Path, *, patience_s: float) -> Iterator[None]:
+def locked(directory: Path, *, wait_s: float) -> Iterator[None]:
     """Locks a cluster's directory for this process until the context is left.
 
     Args:
-        directory: of the cluster.
-        patience_s: how long to wait for another process that is about to end.
+        directory: the cluster's directory.
+        wait_s: how long to wait for another process that is about to end.
 
     Raises:
         LocalClusterError: another process has locked it, or it cannot be read.
     """
-    give_up_at = time.monotonic() + patience_s
+    deadline = time.monotonic() + wait_s
     try:
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
@@ -63,7 +63,7 @@ def locked(directory: Path, *, patience_s: float) -> Iterator[None]:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                if time.monotonic() >= give_up_at:
+                if time.monotonic() >= deadline:
                     raise LocalClusterError(
                         f"the cluster in {directory} runs already, by `quorate up` in another "
                         "terminal: use it, or stop it there first"
@@ -90,8 +90,8 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """How a local cluster was made.
 
     Attributes:
-        cluster_id: random.
-        members: the first members.
+        cluster_id: a random id.
+        members: the founding members.
         initialized: every node's data directory has been made. From then on no node is given a new
             one, because a node that has lost its data has lost its votes.
     """

@@ -1,7 +1,7 @@
-"""Finds the present members of a local cluster, and their data directories.
+"""Finds the current members of a local cluster, and their data directories.
 
-`cluster.json` has only the first members. Each node's log has the present ones; the log that would
-win an election decides. A data directory belongs to a member if it has that member's data id,
+`cluster.json` has only the founding members. Each node's log has the current ones; the log that
+would win an election decides. A data directory belongs to a member if it has that member's data id,
 whatever the directory's name is.
 """
 
@@ -41,7 +41,7 @@ class LocalNodes:
     """The nodes of a local cluster.
 
     Attributes:
-        members: the present members.
+        members: the current members.
         removed: the ids of removed members whose data is still there.
         waiting: the ids of nodes that were started to join, and have not been added yet.
     """
@@ -72,24 +72,24 @@ class _DataDir:
             return False
         if member.data_id:
             return self.identity.data_id == member.data_id
-        # The first members have no data id in the log at first.
+        # Founding members initially have no data id in the log.
         return self.identity.node == member.id and bool(self.identity.members)
 
 
-def find_nodes(directory: Path, file: ClusterFile, *, patience_s: float) -> LocalNodes:
-    """Finds the present members and their data directories. Writes nothing.
+def find_nodes(directory: Path, file: ClusterFile, *, wait_s: float) -> LocalNodes:
+    """Finds the current members and their data directories. Writes nothing.
 
     Args:
-        directory: of the cluster.
+        directory: the cluster's directory.
         file: its `cluster.json`.
-        patience_s: how long to wait for processes that are about to end.
+        wait_s: how long to wait for processes that are about to end.
     """
     if not file.initialized:  # this is the first start, or the first one was interrupted
         return LocalNodes(
             tuple(LocalNode(member, data_dir_of(directory, member.id)) for member in file.members)
         )
-    give_up_at = time.monotonic() + patience_s
-    found = [_look_into(path.parent, give_up_at) for path in _identity_files(directory)]
+    deadline = time.monotonic() + wait_s
+    found = [_inspect(path.parent, deadline) for path in _identity_files(directory)]
     # `quorate recover` makes a new cluster of this one, with another id.
     clusters = {file.cluster_id}
     clusters |= {d.identity.cluster_id for d in found if d.identity and d.identity.foundation}
@@ -116,7 +116,7 @@ def _identity_files(directory: Path) -> list[Path]:
     return sorted([*directory.glob(f"*/{IDENTITY_NAME}"), *directory.glob(f"*/*/{IDENTITY_NAME}")])
 
 
-def _look_into(path: Path, give_up_at: float) -> _DataDir:
+def _inspect(path: Path, deadline: float) -> _DataDir:
     identity_file = path / IDENTITY_NAME
     try:
         identity = decode_identity(identity_file.read_bytes(), str(identity_file))
@@ -127,7 +127,7 @@ def _look_into(path: Path, give_up_at: float) -> _DataDir:
             with DirectoryDisk(path) as disk:
                 return _DataDir(path, identity, known_members(disk, identity), is_running=False)
         except DirectoryInUseError:
-            if time.monotonic() >= give_up_at:
+            if time.monotonic() >= deadline:
                 return _DataDir(path, identity, None, is_running=True)
             time.sleep(_POLL_S)
         except StorageError:  # such as a damaged identity

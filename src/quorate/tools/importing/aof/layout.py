@@ -109,7 +109,7 @@ def has_changed(located: Path, parts: list[Part]) -> bool:
 
 
 def unlisted(located: Path) -> list[Path]:
-    """Returns the files with writes that are later than all in the manifest."""
+    """Returns the incr files that are newer than all files in the manifest."""
     if not is_manifest(located):
         return []
     numbers = [_number_of_incr(located, path) for path in paths_of(located)]
@@ -170,11 +170,11 @@ def _manifests_below(folder: Path) -> list[Path]:
 
 def _files_in(folder: Path, pattern: str) -> list[Path]:
     paths = [path for path in sorted(folder.glob(pattern)) if not path.name.startswith(_TEMPORARY)]
-    return [p for p in paths if os.path.isfile(p) and (not is_manifest(p) or _is_of_redis(p))]  # noqa: PTH113 - never raises
+    return [p for p in paths if os.path.isfile(p) and (not is_manifest(p) or _is_redis_manifest(p))]  # noqa: PTH113 - never raises
 
 
-def _is_of_redis(manifest: Path) -> bool:
-    """Other programs have files with this suffix too."""
+def _is_redis_manifest(manifest: Path) -> bool:
+    """Whether Redis wrote this manifest. Other programs use the suffix too."""
     try:
         with manifest.open("rb") as file:
             head = file.read(MAX_MANIFEST_BYTES)

@@ -1,4 +1,4 @@
-"""The keys that lack their values in the cluster, while writes are repeated."""
+"""Tracks the keys that a replay cannot give their correct values."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from quorate.transfer.translation import Key
 class Losses:
     """A key is lost if a write to it cannot be repeated, or has read a lost key.
 
-    That ends when the key is deleted or overwritten, so only what is lost at the end counts.
+    Deleting or overwriting the key clears that, so only keys that are lost at the end count.
     """
 
     def __init__(self, ledger: sqlite3.Connection, name: str) -> None:
@@ -30,9 +30,9 @@ class Losses:
         self.table.run("REPLACE INTO {table} VALUES (?, ?, ?)", *key, reason.encode())
 
     def follow(self, change: CommandEffect, refusal: str | None) -> None:
-        """Notes the next change, and why the cluster has refused it."""
+        """Records the next change, with the cluster's reason for refusing it, if any."""
         reason = None
-        if not change.is_deletion:  # the cluster has no key with a name that it refuses
+        if not change.is_deletion:  # a key with a refused name cannot exist
             reason = self._reason_of(change.read) or change.obstacle or refusal
         for key in change.written:
             if reason is not None:

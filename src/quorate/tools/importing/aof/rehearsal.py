@@ -1,4 +1,4 @@
-"""Finds the keys that a cluster cannot take from append-only files, without writing to it."""
+"""Finds the keys in append-only files that a cluster does not support, without writing to it."""
 
 import sqlite3
 from collections.abc import Iterable
@@ -15,11 +15,11 @@ from quorate.transfer.translation import Key, check_swap
 
 
 class Rehearsal:
-    """Has the methods of `Replay`.
+    """A dry run with the methods of `AofReplay`.
 
     Args:
-        target: is asked for its limits.
-        ledger: keeps the lost keys.
+        target: the cluster, which is only asked for its size limits.
+        ledger: the database that stores the lost keys.
         foreign: the keys that the cluster has.
     """
 

@@ -1,4 +1,4 @@
-"""Repeats the writes of append-only files in the cluster.
+"""Replays the writes of append-only files in the cluster.
 
 Redis expires nothing while it loads them: a key that is long past its first deadline may be
 extended by a later command. So all deadlines are held until the last command is executed.
@@ -32,13 +32,13 @@ _MEETS_FOREIGN_KEY = (
 
 
 class AofReplay:
-    """Writes in batches. The order holds within each database, and for commands on several.
+    """Writes in batches. It keeps the order within a database, and around commands on several.
 
     Args:
         target: the cluster.
-        ledger: keeps deadlines and lost keys.
+        ledger: the database that stores deadlines and lost keys.
         foreign: the keys that the cluster had before. Each is replaced when the files write it.
-        console: for progress.
+        console: shows progress.
     """
 
     def __init__(
@@ -63,7 +63,7 @@ class AofReplay:
         if self._foreign:
             if change.is_deletion and change.written[0] in self._foreign:
                 return
-            change = self._apart_from_foreign_keys(database, change)
+            change = self._isolate_from_foreign_keys(database, change)
         for arguments in change.commands:
             if (keys := keys_of(database, arguments)) is not None:
                 self._deadlines.follow(arguments, *keys)
@@ -75,7 +75,7 @@ class AofReplay:
         if spans_databases or self._queued >= BATCH_CHANGES or self._queued_bytes >= BATCH_BYTES:
             self._flush()
 
-    def _apart_from_foreign_keys(self, database: int, change: CommandEffect) -> CommandEffect:
+    def _isolate_from_foreign_keys(self, database: int, change: CommandEffect) -> CommandEffect:
         """Deletes the foreign keys that a change writes, and refuses one that reads others."""
         for key in change.written:
             if key in self._foreign:
@@ -111,8 +111,8 @@ class AofReplay:
         found: list[int | None] = []
         for start in range(0, len(fields), PART_MEMBERS):
             part = fields[start : start + PART_MEMBERS]
-            question = [b"HPEXPIRETIME", key[1], b"FIELDS", b"%d" % len(part), *part]
-            (reply,) = self._target.read(key[0], [question])
+            command = [b"HPEXPIRETIME", key[1], b"FIELDS", b"%d" % len(part), *part]
+            (reply,) = self._target.read(key[0], [command])
             check_fatal(reply)
             dates = reply if isinstance(reply, list) else [-1] * len(part)
             found += [
@@ -141,7 +141,7 @@ class AofReplay:
         self._deadlines.table.swap(one, other)
 
     def finish(self, omissions: Omissions) -> None:
-        """Removes and names the lost keys, and writes the true deadlines."""
+        """Removes and reports the lost keys, and writes the true deadlines."""
         self._flush()
         lost = (key for key, _ in self._losses if key[0] < DATABASES)
         while keys := list(islice(lost, BATCH_CHANGES)):

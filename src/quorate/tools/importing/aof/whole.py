@@ -1,4 +1,4 @@
-"""Imports all append-only files of a server: reads them through, and then writes the cluster."""
+"""Imports all append-only files of a server: checks them, and then writes to the cluster."""
 
 import contextlib
 import sqlite3
@@ -30,7 +30,7 @@ from quorate.transfer.loading import Words
 from quorate.transfer.records import KeyRecord, LibraryRecord, SourceError
 
 MAX_UNKNOWN_COMMANDS = 1000
-"""Further names are not listed."""
+"""At most this many unknown commands are reported by name."""
 
 
 def import_append_only(
@@ -45,7 +45,7 @@ def import_append_only(
     """Imports the files of a manifest, or a single file. Returns the auxiliary fields of its RDB.
 
     Raises:
-        ImportFailedError: the cluster does not take them, or a server changes them.
+        ImportFailedError: the cluster does not accept them, or a server changes them.
         SourceError: they are damaged or incomplete.
     """
     begun, directory = time.monotonic(), directory or Path(tempfile.gettempdir())
@@ -90,7 +90,7 @@ def import_append_only(
 def _check(
     parts: list[Part], rehearsal: Rehearsal, now_ms: int, omissions: Omissions, console: Console
 ) -> "_AofPass":
-    """Reads the files through, without writing to the cluster."""
+    """Reads the files to the end, without writing to the cluster."""
     reading = _AofPass(rehearsal, now_ms, console, "checking")
     reading.read(parts)
     for name in reading.unknown_commands:
@@ -124,10 +124,10 @@ class _AofPass:
     """One pass over the files.
 
     Args:
-        writer: gets keys and changes.
-        now_ms: the date from which a time to live counts.
-        console: for progress.
-        activity: its name in the progress.
+        writer: receives the keys and changes.
+        now_ms: the Unix time from which a time to live counts.
+        console: shows progress.
+        activity: the name of this pass in progress lines.
     """
 
     def __init__(
@@ -216,7 +216,7 @@ class _AofPass:
         except UnknownCommandError:
             if len(self.unknown_commands) < MAX_UNKNOWN_COMMANDS:
                 self.unknown_commands[arguments[0]] = None
-            # Nearly every command has its key in the first place.
+            # Nearly every command has its key as the first argument.
             keys = [(database, name) for name in arguments[1:2]]
             reason = f"Quorate does not have the command {quoted(arguments[0])}"
             self._writer.apply(database, CommandEffect([], keys, [], reason))
