@@ -21,7 +21,7 @@ from quorate.transfer.translation import Key
 
 PAGE_KEYS = 250
 PAGE_MEMBERS = 100
-"""The size of a collection's first page. Later pages are ten times as large."""
+"""The size of a collection's first page. Later pages are up to ten times as large."""
 PAGE_BYTES = 64 * 1024
 REREADS = 3
 _EXPIRY_MARGIN_MS = 200

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from itertools import groupby, islice
 from typing import Any
 
-from quorate.client.core.pipelines.sender import counted
+from quorate.client.core.pipelines.sender import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.aof.losses import Losses
 from quorate.tools.importing.comparison import scan
@@ -183,7 +183,7 @@ def _score_probes(arguments: Words) -> list[Words]:
 def _request(arguments: Words) -> Words:
     """Returns the command, in one transaction with its probes if it has any."""
     probes = _score_probes(arguments)
-    return [b"QUORATE.EXEC", b"0", *counted([*probes, arguments])] if probes else arguments
+    return [b"QUORATE.EXEC", b"0", *flatten_commands([*probes, arguments])] if probes else arguments
 
 
 def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a reply
