@@ -281,10 +281,10 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
     leader.writes_are_stalled = True
     surveys = [write_and_survey() for _ in range(7)]
     assert client.take_replies() == [b"OK"] * 8
-    verdict = judge(*surveys[:2], Release("1.2.3", LEVELS), follower.me)
-    assert verdict.obstacles == [f"node {leader.me} is waiting for its disk"]
-    (obstacle,) = judge(*surveys[-2:], Release("1.2.3", LEVELS), follower.me).obstacles
-    assert obstacle.startswith(f"critical: node {leader.me}: its disk has not synced")
+    verdict = judge(*surveys[:2], Release("1.2.3", LEVELS), follower.id)
+    assert verdict.obstacles == [f"node {leader.id} is waiting for its disk"]
+    (obstacle,) = judge(*surveys[-2:], Release("1.2.3", LEVELS), follower.id).obstacles
+    assert obstacle.startswith(f"critical: node {leader.id}: its disk has not synced")
 
     nodes.crash(follower)
     write_and_survey()

@@ -132,7 +132,7 @@ def forwarded(data: bytes) -> None:
         batch = (
             choices.edited(some_batch(choices)) if choices.below(3) == 2 else some_batch(choices)
         )
-        leader.receive(Packet(PASSES_ON, leader.me, Forward(number, 1, batch)))
+        leader.receive(Packet(PASSES_ON, leader.id, Forward(number, 1, batch)))
         cluster.run(choices.pick((0, 1, 100 * SECOND, 4000 * SECOND)))
     leader.node.replica.request_snapshot()
     leader.has_input = True
@@ -198,15 +198,15 @@ class HostilePeer:
     def __init__(self, cluster: Cluster, choices: Choices) -> None:
         self._cluster = cluster
         self._choices = choices
-        self.me = choices.pick(tuple(cluster.servers))
-        self.others = [server for server in cluster.up if server.me != self.me]
+        self.id = choices.pick(tuple(cluster.servers))
+        self.others = [server for server in cluster.up if server.id != self.id]
         self.may_lie = choices.below(2) == 1
         """Whether it also sends false messages of the kinds that are trusted."""
         self._seen: list[PeerMessage] = []
         cluster.loses = self._listen
 
     def _listen(self, packet: Packet) -> bool:
-        if self.me in (packet.sender, packet.to):
+        if self.id in (packet.sender, packet.to):
             self._seen.append(packet.message)
         return False
 
@@ -218,12 +218,12 @@ class HostilePeer:
             message = decode_message(data)
         except DecodeError:
             # The connection is closed and opened again.
-            to.link_changed(self.me, up=False)
-            to.link_changed(self.me, up=True)
+            to.link_changed(self.id, up=False)
+            to.link_changed(self.id, up=True)
             return
         if message.term > LAST_TERM or (is_believed(message) and not self.may_lie):
             return
-        to.receive(Packet(self.me, to.me, message))
+        to.receive(Packet(self.id, to.id, message))
 
     def _message(self) -> bytes:
         """A message that was seen or a made-up one, mostly with changes."""
@@ -278,7 +278,7 @@ def peer(data: bytes) -> None:
     if not hostile.may_lie:
         for server in hostile.others:
             server.writes_are_stalled = False
-        cluster.isolate(hostile.me)
+        cluster.isolate(hostile.id)
         cluster.run(10 * SECOND)
         for server in hostile.others:
             check_is_served(cluster, server.connect())

@@ -173,7 +173,6 @@ class Server(SimulatedServer):
             settings=cluster.settings,
             servers=cluster.servers,
         )
-        self.me = self.id
         self.has_input = True
         """Whether anything has arrived since its last turn."""
         self.writes_are_stalled = False
@@ -196,14 +195,14 @@ class Server(SimulatedServer):
             now=self.now,
             settings=cluster.node_settings,
             info=NodeInfo(
-                client_address=f"client:{self.me}",
-                peer_address=f"peer:{self.me}",
+                client_address=f"client:{self.id}",
+                peer_address=f"peer:{self.id}",
                 cluster_id=CLUSTER_ID,
-                pid=self.me + 4000,
+                pid=self.id + 4000,
                 read_monotonic_us=lambda: cluster.now,
                 version="1.2.3",
                 started_ms=self.clock.unix_ms,
-                memory_bytes=cluster.memories.get(self.me, 0),
+                memory_bytes=cluster.memories.get(self.id, 0),
             ),
             raft_state_bytes=store.raft_state_bytes,
             users=store.users,
@@ -239,8 +238,8 @@ class Server(SimulatedServer):
         """Connects to another server, and tells it about this one."""
         hello = Hello(
             cluster_id=CLUSTER_ID,
-            sender=self.me,
-            to=other.me,
+            sender=self.id,
+            to=other.id,
             data_id=self.disk.data_id,
             boot=1,
             client_address="",
@@ -527,7 +526,7 @@ class Cluster(SimulatedCluster):
         server.start()
         assert server.is_up, server.failure
         for other in self.up:
-            if other is not server and (server.me, other.me) not in self.cut:
+            if other is not server and (server.id, other.id) not in self.cut:
                 server.greet(other)
                 other.greet(server)
         self._report_links()

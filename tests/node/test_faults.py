@@ -58,7 +58,7 @@ class World:
                 server = self.rng.choice(self.cluster.up)
                 server.writes_are_stalled = not server.writes_are_stalled
             case 4:
-                self.cluster.isolate(self.rng.choice(self.cluster.up).me)
+                self.cluster.isolate(self.rng.choice(self.cluster.up).id)
             case 5 if len(self.cluster.up) * 2 > len(self.cluster.servers) + 1:
                 self.crash(self.rng.choice(self.cluster.up))
             case 6 if self.cluster.down:

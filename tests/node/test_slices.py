@@ -153,7 +153,7 @@ def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
     write_for(cluster, cluster.leader, 6)
     step_until(cluster, lambda: is_busy(follower))
     for other in cluster.up:
-        cluster.cut |= {(other.me, follower.me), (follower.me, other.me)}
+        cluster.cut |= {(other.id, follower.id), (follower.id, other.id)}
     (reply,) = await_replies(cluster, sending(follower, encode("GET", "b")))
     assert str(reply).startswith("UNAVAILABLE")
     assert not follower.node.replica.is_working(cluster.now)
@@ -240,7 +240,7 @@ def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
     raft, leading = slow.node.raft, cluster.leader.node.raft
     assert raft.last_index - slow.node.state.last_applied < 8
     assert raft.last_index < leading.last_index - 4
-    assert leading.followers[slow.me].is_in_touch
+    assert leading.followers[slow.id].is_in_touch
     cluster.run(2 * SECOND)
     assert slow.node.state.digest() == cluster.leader.node.state.digest()
 
@@ -250,7 +250,7 @@ def test_leadership_goes_to_the_follower_that_has_applied_its_log():
     slow = with_slow_follower(cluster)
     write_for_a_second(cluster)
     assert slow.node.raft.last_index == cluster.leader.node.raft.last_index
-    assert cluster.leader.node.replica.successor(cluster.now) == cluster.followers[1].me
+    assert cluster.leader.node.replica.successor(cluster.now) == cluster.followers[1].id
 
 
 def test_one_long_read_in_a_slice_that_is_over(cluster):
@@ -285,7 +285,7 @@ def test_changed_password_counts_while_the_next_entry_is_open(cluster):
     await_replies(cluster, sending(leader, encode("ACL", "SETUSER", "ann", "on", ">old")))
     cluster.timer.is_on, follower = False, cluster.followers[0]
     cluster.settle()
-    cluster.isolate(follower.me)
+    cluster.isolate(follower.id)
     await_replies(cluster, sending(leader, encode("ACL", "SETUSER", "ann", "resetpass", ">new")))
     await_replies(cluster, sending(leader, LONG_WRITE))
     cluster.cut.clear()

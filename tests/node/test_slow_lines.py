@@ -34,7 +34,7 @@ def test_forwarded_bytes_are_limited(cluster, levels):
             client.send("SET", "k", b"x" * 1024 * 1024)
         for _ in range(NodeLimits().command_timeout_us * 10 // SECOND + 1):
             cluster.run(SECOND // 10)
-            follower.node.replica.sign_of_life(cluster.leader.me, cluster.now)
+            follower.node.replica.sign_of_life(cluster.leader.id, cluster.now)
         codes |= {str(reply).split()[0] for client in clients for reply in client.take_replies()}
     assert codes == ({"UNKNOWN", "NOTEXECUTED"} if levels == LEVEL_1 else set())
     sent = [packet.message for packet in cluster.held]

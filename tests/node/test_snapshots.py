@@ -289,7 +289,7 @@ def test_lower_bound_applies_after_start(bound):
     cluster = started(snapshots=SnapshotSettings(max_raft_state=8 * BOUND))
     fill(cluster, 180)
     fill(cluster, 60)
-    before = {server.me: status(server) for server in cluster.up}
+    before = {server.id: status(server) for server in cluster.up}
     assert all(found["raft_state_bytes"] > 2 * BOUND for found in before.values())
     assert any(found["snapshot_index"] > 0 for found in before.values())
     cluster.node_settings = msgspec.structs.replace(
@@ -299,7 +299,7 @@ def test_lower_bound_applies_after_start(bound):
     for server in cluster.up:
         found = status(server)
         assert found["raft_state_bytes"] <= bound
-        assert found["snapshot_index"] > before[server.me]["snapshot_index"]
+        assert found["snapshot_index"] > before[server.id]["snapshot_index"]
 
 
 def test_age_survives_restart(cluster):
@@ -342,7 +342,7 @@ def test_own_session_survives_snapshots(
     on_demand.settle()
     assert client.take_replies() == [1]
     leader = on_demand.leader
-    on_demand.cut.add((leader.me, node.me))
+    on_demand.cut.add((leader.id, node.id))
     client.send("APPEND", "k", "y")
     on_demand.settle()
     assert client.take() == b""
@@ -443,7 +443,7 @@ def codes(client):
 def lagging(cluster):
     """Returns a follower that is cut off, and needs a snapshot when its links are back."""
     follower = cluster.followers[0]
-    cluster.isolate(follower.me)
+    cluster.isolate(follower.id)
     cluster.run(SECOND)
     write_big_values(cluster)
     ask(cluster, cluster.leader, "SET", "k", "new")
@@ -456,7 +456,7 @@ def lagging(cluster):
 
 def test_returning_follower_gets_snapshot(small):
     follower = small.followers[0]
-    small.isolate(follower.me)
+    small.isolate(follower.id)
     small.run(SECOND)
     fill(small)
     assert small.leader.node.raft.log_start.index > follower.node.raft.last_index
@@ -519,9 +519,9 @@ def test_transfer_progress_is_reported(parts):
         seen.append(received["offset"])
         assert received == expected | {"offset": seen[-1], "to": None}
         (sent,) = status(leader)["snapshots_sending"]
-        assert sent == expected | {"offset": sent["offset"], "to": follower.me}
+        assert sent == expected | {"offset": sent["offset"], "to": follower.id}
         assert sent["offset"] in {seen[-1], *seen[-2:-1]}
-        assert f"snapshot_sending_to_{follower.me}:index=" in ask(parts, leader, "INFO").decode()
+        assert f"snapshot_sending_to_{follower.id}:index=" in ask(parts, leader, "INFO").decode()
         follower.work_on_snapshots()
         parts.settle()
     assert seen[0] == 0
@@ -564,7 +564,7 @@ def test_lost_snapshot_is_reported(
     on_demand.crash(server)
     (name,) = [name for name in server.disk.files.names() if name.endswith(".snapshot")]
     server.disk.files.open(name).write_at(40, b"damage")
-    on_demand.isolate(server.me)
+    on_demand.isolate(server.id)
     on_demand.restart(server)
     client = server.connect()
     client.send("GET", "k")
@@ -628,7 +628,7 @@ def test_truncated_snapshot_is_replaced(
 def test_damaged_single_piece_is_replaced(on_demand):
     """A new snapshot of the same state replaces it."""
     follower = on_demand.followers[0]
-    on_demand.isolate(follower.me)
+    on_demand.isolate(follower.id)
     on_demand.run(SECOND)
     leader = on_demand.leader
     ask(on_demand, leader, "SET", "k", "v")
@@ -649,7 +649,7 @@ def test_damaged_single_piece_is_replaced(on_demand):
 def test_damaged_snapshot_without_majority(on_demand):
     """Nothing can be committed: one node is down, and the other waits for the snapshot."""
     late, other = on_demand.followers
-    on_demand.isolate(late.me)
+    on_demand.isolate(late.id)
     on_demand.run(SECOND)
     leader = on_demand.leader
     ask(on_demand, leader, "SET", "k", "v")

@@ -129,7 +129,7 @@ def test_time_from_before_an_outage_is_not_added_to_it(cluster):
     begun = cluster.now
     ask(cluster, "SET", "k", "v", "EX", "100")
     keeper, *others = cluster.followers[0], cluster.followers[1], cluster.leader
-    cluster.isolate(keeper.me)
+    cluster.isolate(keeper.id)
     cluster.run(5 * SECOND)
     for server in others:
         cluster.crash(server)
@@ -152,7 +152,7 @@ def test_late_heartbeats_tell_an_old_time(cluster):
     cluster.holds = lambda packet: isinstance(packet.message, AppendEntries)
     cluster.run(SECOND)
     for server in cluster.up:
-        cluster.isolate(server.me)
+        cluster.isolate(server.id)
     cluster.run(20 * SECOND)
     cluster.heal()
     left_ms = ask(cluster, "PTTL", "k")

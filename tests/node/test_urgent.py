@@ -18,7 +18,7 @@ def test_follower_writes_before_applying():
     assert applied < leader.node.state.last_applied, "the next message tells that it is committed"
     client.send("SET", "k", "w")
     leader.turn()
-    packet = next(each for each in cluster.network.take() if each.to == cluster.followers[0].me)
+    packet = next(each for each in cluster.network.take() if each.to == cluster.followers[0].id)
     node.replica.receive(packet.sender, packet.message, cluster.now)
     urgent = node.replica.take_urgent(cluster.now)
     assert urgent is not None

@@ -113,7 +113,7 @@ def random_faults(cluster, rng):
         elif rng.random() < 0.6:
             cluster.crash(rng.choice(cluster.up))
         else:
-            cluster.isolate(rng.choice(cluster.up).me)
+            cluster.isolate(rng.choice(cluster.up).id)
         return rng.random() < 0.5
 
     return fault

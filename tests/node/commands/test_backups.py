@@ -75,7 +75,7 @@ def test_cluster_that_was_never_written_to(levels, size):
 @pytest.mark.parametrize("levels", [LEVEL_1, LEVELS])
 def test_follower_that_is_behind_waits_for_acknowledged_writes(cluster):
     behind = cluster.followers[0]
-    cluster.holds = lambda packet: packet.to == behind.me
+    cluster.holds = lambda packet: packet.to == behind.id
     write(cluster, "SET", "k", "acknowledged")
     client = behind.connect()
     client.send(*BEGIN)
@@ -93,7 +93,7 @@ def test_node_that_is_cut_off_hands_out_nothing(cluster, role):
     server = cluster.leader if role == "leader" else cluster.followers[0]
     client = server.connect()
     fetch(cluster, client, prepare(cluster, client))  # its snapshot is up to date
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run_until_shed(server)
     client = server.connect()
     assert str(call(cluster, client, *BEGIN)).startswith("UNAVAILABLE")
@@ -106,7 +106,7 @@ def test_time_in_which_begin_waits_is_not_silence_of_the_client():
     cluster.run_until_led()
     server = cluster.followers[0]
     client = server.connect()
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     client.send(*BEGIN)
     cluster.run(IDLE_US)
     cluster.heal()
@@ -253,7 +253,7 @@ def test_permission_that_a_follower_has_not_seen_withdrawn(cluster):
     behind = cluster.followers[0]
     client = behind.connect()
     assert call(cluster, client, "AUTH", "u", "secret") == b"OK"
-    cluster.holds = lambda packet: packet.to == behind.me
+    cluster.holds = lambda packet: packet.to == behind.id
     write(cluster, "ACL", "SETUSER", "u", "-acl")
     client.send(*BEGIN)
     cluster.settle()

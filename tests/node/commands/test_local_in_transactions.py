@@ -58,7 +58,7 @@ def test_no_effect_without_execution(cluster, end, protocol):
 @pytest.mark.parametrize("before", ["PING", "GET k"])
 def test_no_database_after_timeout(cluster, before):
     server = cluster.followers[0]
-    cluster.cut.add((server.me, cluster.leader.me))
+    cluster.cut.add((server.id, cluster.leader.id))
     cluster.run_until_shed(server)
     client = server.connect()
     send_together(client, before, "MULTI", "SELECT 1", "CLIENT SETNAME n", "EXEC", "SET k v")

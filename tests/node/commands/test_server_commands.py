@@ -117,7 +117,7 @@ def test_each_node_is_a_master_and_says_so(cluster):
         role, index, replicas = ask(cluster, client, "ROLE")
         assert (role, replicas) == (b"master", [])
         assert index == server.node.raft.commit_index
-        host, port = b"client", b"%d" % server.me
+        host, port = b"client", b"%d" % server.id
         address = ask(cluster, client, "SENTINEL get-master-addr-by-name mymaster")
         assert address == [host, port]
         (master,) = ask(cluster, client, "SENTINEL MASTERS")

@@ -49,7 +49,7 @@ def test_list_order_and_index(cluster):
 def test_uncommitted_change_is_not_listed(cluster):
     leader = cluster.leader
     cluster.add(4)
-    cluster.isolate(leader.me)
+    cluster.isolate(leader.id)
     client = leader.connect()
     client.send("QUORATE.MEMBER", "ADD", 4, "peer:4", "client:4", "data-4", "LEARNER")
     cluster.settle()

@@ -82,7 +82,7 @@ def test_pipeline_with_watch(cluster, place):
 def test_transaction_survives_a_change_of_leader(cluster):
     client = cluster.followers[0].connect()
     ask(cluster, client, "SET k 1", "WATCH k", "MULTI", "INCR k", "INCR k")
-    cluster.isolate(cluster.leader.me)
+    cluster.isolate(cluster.leader.id)
     cluster.run_until_led()
     client.send("EXEC")
     cluster.run(SECOND)
@@ -92,7 +92,7 @@ def test_transaction_survives_a_change_of_leader(cluster):
 def test_watch_without_answer_aborts(cluster):
     """Programs send the rest together with `WATCH`, and do not expect it to fail."""
     server = cluster.followers[0]
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run_until_shed(server)
     client = server.connect()
     for line in ("WATCH k", "MULTI", "SET k v", "EXEC"):
@@ -109,7 +109,7 @@ def test_watch_without_answer_aborts(cluster):
 
 def test_lost_watch_is_not_forgotten(cluster):
     server = cluster.followers[0]
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run_until_shed(server)
     client = server.connect()
     client.send("WATCH", "a")

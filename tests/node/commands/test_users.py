@@ -68,7 +68,7 @@ def restart(cluster, server, **settings):
 def hold_back(cluster):
     """Returns a follower that gets no message until `release`."""
     behind = cluster.followers[0]
-    cluster.holds = lambda packet: packet.to == behind.me
+    cluster.holds = lambda packet: packet.to == behind.id
     return behind
 
 
@@ -150,7 +150,7 @@ def test_the_first_password_shuts_out_open_connections(cluster):
 
 def test_an_old_password_on_a_node_without_a_leader_reaches_no_data(secure, admin):
     alone = secure.followers[0]
-    secure.isolate(alone.me)
+    secure.isolate(alone.id)
     assert admin("ACL SETUSER app <pw >new") == [b"OK"]
     assert Talk(secure, alone)("AUTH app new", wait=SECOND) == ["UNAVAILABLE"]
     secure.run_until_shed(alone)
@@ -238,7 +238,7 @@ def test_a_node_that_starts_alone_answers_its_administrator(secure, admin, has_s
         admin("BGSAVE", wait=SECOND)
     assert admin("ACL SETUSER default resetpass >new") == [b"OK"]
     alone = secure.leader
-    secure.isolate(alone.me)
+    secure.isolate(alone.id)
     restart(secure, alone)
     secure.run(SECOND)
     assert Talk(secure, alone)("AUTH secret", "QUORATE.STATUS") == ["UNAVAILABLE", "NOAUTH"]
@@ -254,7 +254,7 @@ def test_a_snapshot_from_the_leader_brings_users_and_settings():
     admin, behind = Talk(cluster, cluster.leader, "secret"), cluster.followers[0]
     assert admin("ACL SETUSER old on >pw +@all", wait=SECOND) == [b"OK"]
     old, old_state = Talk(cluster, behind, "old pw"), behind.node.state
-    cluster.isolate(behind.me)
+    cluster.isolate(behind.id)
     changes = ("ACL DELUSER old", "ACL SETUSER new on >pw +@all", "CONFIG SET compare-period-s 7")
     assert admin(*changes) == [1, b"OK", b"OK"]
     assert admin("SET large " + "x" * 5000, wait=2 * SECOND) == [b"OK"]
@@ -307,7 +307,7 @@ def test_passwords_reach_no_disk_no_error_and_no_line_of_the_log(secure, admin):
 
 
 def test_changes_of_members_are_logged(secure, admin):
-    leader, other = secure.leader, secure.followers[0].me
+    leader, other = secure.leader, secure.followers[0].id
     assert Talk(secure, leader, "app pw")(f"QUORATE.MEMBER REMOVE {other}") == ["NOPERM"]
     assert admin(f"QUORATE.MEMBER REMOVE {other}") == [b"OK"]
     assert leader.audit[-1] == f"user default at 10.0.0.1:5000 sent: QUORATE.MEMBER REMOVE {other}"
@@ -427,7 +427,7 @@ def test_a_read_index_does_not_count_for_later_requests(secure, admin):
 
 def test_a_right_login_outlasts_changes_from_before_it(secure, admin):
     alone = secure.followers[0]
-    secure.isolate(alone.me)
+    secure.isolate(alone.id)
     assert admin("ACL DELUSER app", "ACL SETUSER app on >pw ~* +@all") == [1, b"OK"]
     app = Talk(secure, alone, "app pw")
     secure.heal()

@@ -129,7 +129,7 @@ def test_large_request_waits_for_room():
     server = cluster.leader
     request, size = encode("SET", "k", QUARTER), MIB // 4
     pieces = [request[start : start + size] for start in range(0, len(request), size)]
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     clients = [server.connect() for _ in range(8)]
     for client in clients:
         client.send_raw(*pieces)
@@ -150,7 +150,7 @@ def test_time_counts_only_while_no_bytes_move(cluster):
     client.send("SET", "k", VALUE)
     for _ in range(100):
         cluster.run(SECOND // 10)
-        follower.node.replica.sign_of_life(cluster.leader.me, cluster.now)
+        follower.node.replica.sign_of_life(cluster.leader.id, cluster.now)
     assert client.take_replies() == []
     cluster.release()
     assert client.take_replies() == [b"OK"]

@@ -503,7 +503,7 @@ def test_preferred_client_is_excused(command):
     cluster.run_until_led()
     server = cluster.followers[0]
     for other in cluster.up:
-        cluster.isolate(other.me)
+        cluster.isolate(other.id)
     cluster.run_until_shed(server)
     client = server.connect()
     client.send_raw(command + LARGE_SET[:2_000])

@@ -47,7 +47,7 @@ def test_timeout_includes_waiting_commands(
     cluster,
 ):
     client = cluster.leader.connect()
-    cluster.isolate(cluster.leader.me)
+    cluster.isolate(cluster.leader.id)
     client.send("QUORATE.SESSION")
     for _ in range(30):
         client.send("APPEND", "k", "x")

@@ -310,7 +310,7 @@ def test_pipelines_through_lost_messages(seed):
     cluster = Cluster(seed=seed)
     cluster.run_until_led()
     connections = [
-        (server.connect(), Model(f"{server.me}-{number}"))
+        (server.connect(), Model(f"{server.id}-{number}"))
         for server in cluster.up
         for number in range(2)
     ]

@@ -21,7 +21,7 @@ def is_master(cluster, server):
     hello = ask(cluster, server, "HELLO", 2)
     named = ask(cluster, server, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
     listed = ask(cluster, server, "SENTINEL", "MASTERS")
-    own = b"%d" % server.me
+    own = b"%d" % server.id
     (answer,) = {
         ask(cluster, server, "ROLE")[0] == b"master",
         b"role:master" in ask(cluster, server, "INFO", "replication"),
@@ -49,7 +49,7 @@ def test_a_cut_off_node_sheds_and_comes_back(cluster, role):
     server = pick(cluster, role)
     idle = used_connection(cluster, server)
     watcher = used_connection(cluster, server, "QUORATE.STATUS")
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run(29 * SECOND // 10)
     assert is_master(cluster, server)
     assert not idle.is_closed
@@ -79,9 +79,9 @@ def test_a_cut_off_node_sheds_and_comes_back(cluster, role):
 def test_a_busy_client_gets_each_reply_and_then_the_end(cluster, role, lost, pause_ms):
     server = pick(cluster, role)
     client = used_connection(cluster, server)
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     if lost != "both":
-        cluster.cut = {pair for pair in cluster.cut if pair[lost == "incoming"] == server.me}
+        cluster.cut = {pair for pair in cluster.cut if pair[lost == "incoming"] == server.id}
     began, unanswered = cluster.now, 0
     cluster.run(pause_ms * 1000)
     while not client.is_closed:
@@ -102,7 +102,7 @@ def test_a_connection_stays_while_a_request_is_arriving(cluster):
     client = server.connect()
     request = encode("SET", "k", "value")
     client.send_raw(request[:-4])
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run(5 * SECOND)
     client.send_raw(request[-4:])
     cluster.run(4 * SECOND)
@@ -116,7 +116,7 @@ def test_an_election_sheds_no_client(seed, election_timeout_us):
     cluster = Cluster(seed=seed, settings=Settings(election_timeout_us=election_timeout_us))
     leader = cluster.run_until_led()
     clients = [used_connection(cluster, server) for server in cluster.followers]
-    cluster.isolate(leader.me)
+    cluster.isolate(leader.id)
     for _ in range(15):
         clients[0].send("INCR", "n")
         cluster.run(SECOND)
@@ -144,7 +144,7 @@ def test_a_node_that_waits_for_a_snapshot_names_the_leader():
     cluster.restart(server)
     ask(cluster, server, "GET", "k", within_s=4)
     assert not is_master(cluster, server)
-    assert ask(cluster, server, "ROLE") == [b"slave", b"client", leader.me, b"connect", -1]
+    assert ask(cluster, server, "ROLE") == [b"slave", b"client", leader.id, b"connect", -1]
     cluster.heal()
     cluster.run(5 * SECOND)
     assert is_master(cluster, server)
@@ -159,7 +159,7 @@ def test_a_quarantined_node_sheds_at_once_and_names_the_leader(cluster, role):
     assert idle.is_closed
     assert not is_master(cluster, server)
     named = ask(cluster, server, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-    assert named == [b"client", b"%d" % cluster.leader.me]
+    assert named == [b"client", b"%d" % cluster.leader.id]
 
 
 def test_a_removed_node_sheds_at_once(cluster):
@@ -178,7 +178,7 @@ def loading():
     cluster = Cluster(limits=NodeLimits(sheds_with_loading=True))
     server = cluster.run_until_led()
     assert ask(cluster, server, "SET", "k", "v") == b"OK"
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     cluster.run(5 * SECOND)
     return cluster, server
 
@@ -221,7 +221,7 @@ def test_a_client_that_comes_late_is_shed_too(cluster, obstacle):
     elif obstacle == "removed":
         server.node.removed()
     else:
-        cluster.isolate(server.me)
+        cluster.isolate(server.id)
     cluster.run_until_shed(server)
     client, checker, began = server.connect(), server.connect(), cluster.now
     while not client.is_closed:
@@ -238,7 +238,7 @@ def test_a_client_that_always_has_commands_waiting_is_shed(cluster):
     server = cluster.followers[0]
     client = used_connection(cluster, server)
     request = encode("INCR", "n")
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     client.send_raw(request[:4])
     for _ in range(45):
         client.send_raw(request[4:] + request[:4])
@@ -257,9 +257,9 @@ def test_a_client_that_always_has_commands_waiting_is_shed(cluster):
 def test_an_early_notexecuted_is_true(cluster, role, lost):
     server = pick(cluster, role)
     clients = {f"early{number}": used_connection(cluster, server) for number in range(40)}
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     if lost != "both":
-        cluster.cut = {pair for pair in cluster.cut if pair[lost == "incoming"] == server.me}
+        cluster.cut = {pair for pair in cluster.cut if pair[lost == "incoming"] == server.id}
     for key, client in list(clients.items()):
         client.send("INCR", key)
         clients[f"{key}+"] = server.connect()
@@ -296,7 +296,7 @@ def test_two_of_five_shed_together_and_name_no_master():
     cluster = Cluster(5)
     minority = (cluster.run_until_led(), cluster.followers[0])
     clients = {server: used_connection(cluster, server) for server in cluster.up}
-    cluster.isolate(*(server.me for server in minority))
+    cluster.isolate(*(server.id for server in minority))
     cluster.run(5 * SECOND)
     for server, client in clients.items():
         assert client.is_closed == (server in minority) != is_master(cluster, server)

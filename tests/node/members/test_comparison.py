@@ -127,7 +127,7 @@ def test_a_round_finds_a_value_that_no_write_reads():
 def test_without_a_majority_all_serve_and_report_until_their_contents_are_equal(size):
     cluster = start(size)
     for server in cluster.up:
-        spoil(server, b"x" * server.me)
+        spoil(server, b"x" * server.id)
     ask(cluster, "QUORATE.COMPARE")
     cluster.run(SECOND)
     assert not quarantined(cluster)
@@ -146,7 +146,7 @@ def test_a_node_that_returns_decides_a_dispute(words):
     spoil(odd)
     ask(cluster, *words)
     cluster.run(5 * SECOND)
-    assert comparison(cluster.leader).undecided.nodes == (odd.me,)
+    assert comparison(cluster.leader).undecided.nodes == (odd.id,)
     assert not quarantined(cluster)
     cluster.restart(absent)
     cluster.run(3 * SECOND)
@@ -196,7 +196,7 @@ def test_quarantined_nodes_alone_do_not_stop_the_last_one():
     assert result.is_final
     with pytest.raises(CommandFailure) as failure:
         result.conclusion()
-    assert re.findall(r"heal (\d)", str(failure.value)) == [str(one.me), str(other.me)]
+    assert re.findall(r"heal (\d)", str(failure.value)) == [str(one.id), str(other.id)]
 
 
 @pytest.mark.parametrize("size", [3, 5])
@@ -230,7 +230,7 @@ def test_a_node_that_has_lost_the_evidence_in_a_restart_is_told_the_verdict(word
     cluster.run(SECOND)
     restart(cluster, odd)
     cluster.run(SECOND)
-    assert comparison(cluster.leader).undecided.nodes == (odd.me,)
+    assert comparison(cluster.leader).undecided.nodes == (odd.id,)
     cluster.restart(absent)
     cluster.run(3 * SECOND)
     assert quarantined(cluster) == [odd]
@@ -239,7 +239,7 @@ def test_a_node_that_has_lost_the_evidence_in_a_restart_is_told_the_verdict(word
 def test_a_node_that_hears_only_the_leader_is_told_the_verdict():
     cluster = start()
     odd, other = cluster.followers
-    cluster.cut |= {(odd.me, other.me), (other.me, odd.me)}
+    cluster.cut |= {(odd.id, other.id), (other.id, odd.id)}
     spoil(odd)
     ask(cluster, "APPEND", "key", "x")
     cluster.run(SECOND)
@@ -249,10 +249,10 @@ def test_a_node_that_hears_only_the_leader_is_told_the_verdict():
 def test_a_verdict_on_a_former_data_directory_is_ignored():
     cluster = start()
     server = cluster.followers[0]
-    verdict = Verdict("former", DifferenceStatus("replies", 1, (cluster.leader.me,)))
+    verdict = Verdict("former", DifferenceStatus("replies", 1, (cluster.leader.id,)))
     report = ComparisonReport("data", 1, 0, b"", 0, None, is_quarantined=False, verdict=verdict)
     cluster.loses = lambda packet: isinstance(packet.message, ReplicaReport)
-    server.receive(Packet(cluster.leader.me, server.me, ReplicaReport(0, 0, encode_report(report))))
+    server.receive(Packet(cluster.leader.id, server.id, ReplicaReport(0, 0, encode_report(report))))
     cluster.run(SECOND)
     assert not quarantined(cluster)
 
@@ -353,7 +353,7 @@ def test_a_node_that_is_not_compared_says_so():
     alone = cluster.followers[0]
     cluster.run(40 * SECOND)
     assert not any(comparison(server).overdue_ms for server in cluster.up)
-    cluster.isolate(alone.me)
+    cluster.isolate(alone.id)
     cluster.run(40 * SECOND)
     assert [server for server in cluster.up if comparison(server).overdue_ms] == [alone]
     cluster.heal()

@@ -84,7 +84,7 @@ def test_new_cluster_keeps_out_no_member_that_is_connected():
         cluster.reboot(cluster[node])
     leader = cluster.run_until_led()
     cluster.run(SECOND)
-    assert leader.me != 3
+    assert leader.id != 3
     assert levels(cluster) == {1}
     for server in cluster.up:
         assert "unknown command" in str(ask(cluster, server.connect(), "INCRBY", "n", "1"))
@@ -224,7 +224,7 @@ def test_nothing_to_raise():
     cluster.run_until_led()
     cluster.run(SECOND)
     for server in list(cluster.up):  # now no two clocks agree
-        server.clock.unix_error_ms = server.me * 60_000
+        server.clock.unix_error_ms = server.id * 60_000
         restart(cluster, server)
     reply = ask(cluster, cluster.leader.connect(), "QUORATE.LEVEL", "RAISE")
     assert reply == b"The cluster has the latest level"
@@ -249,8 +249,8 @@ def test_member_that_is_behind(cluster):
     for node in (1, 2):
         restart(cluster, cluster[node])
     cluster.isolate(3)
-    leader = cluster.run_until_led() if cluster.leader.me != 3 else cluster[1]
-    while leader.me == 3 or not leader.node.raft.is_leader:
+    leader = cluster.run_until_led() if cluster.leader.id != 3 else cluster[1]
+    while leader.id == 3 or not leader.node.raft.is_leader:
         cluster.run(SECOND)
         leader = cluster.leader
     reply = ask(cluster, leader.connect(), "QUORATE.LEVEL", "RAISE")

@@ -60,7 +60,7 @@ def test_learner_stays_until_promoted(cluster, client):
 
 def test_future_voter_is_not_demoted(cluster, client):
     cluster.add(4)
-    cluster.isolate(cluster[4].me)
+    cluster.isolate(cluster[4].id)
     assert ask(cluster, client, *ADD_FOUR) == "OK"
     refusal = ask(cluster, client, *ADD_FOUR, "LEARNER")
     assert refusal == (
@@ -70,7 +70,7 @@ def test_future_voter_is_not_demoted(cluster, client):
 
 
 def test_a_member_is_removed(cluster, client):
-    gone = cluster.followers[0].me
+    gone = cluster.followers[0].id
     assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", gone) == "OK"
     cluster.run(SECOND)
     assert gone not in voters(cluster)
@@ -81,10 +81,10 @@ def test_loss_of_quorum_is_refused(cluster, client):
     dead, alive = cluster.followers
     cluster.crash(dead)
     cluster.run(2 * SECOND)
-    refusal = ask(cluster, client, "QUORATE.MEMBER", "REMOVE", alive.me)
-    assert f"{dead.me} cannot be reached" in refusal
+    refusal = ask(cluster, client, "QUORATE.MEMBER", "REMOVE", alive.id)
+    assert f"{dead.id} cannot be reached" in refusal
     assert "--force" in refusal
-    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", alive.me, "FORCE") == "OK"
+    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", alive.id, "FORCE") == "OK"
     assert len(voters(cluster)) == 2
 
 
@@ -93,9 +93,9 @@ def test_cut_off_voter_does_not_count(cluster, client, command):
     """It once did, until the election timeout after its last answer. Then writes were blocked."""
     dead, alive = cluster.followers
     cluster.crash(dead)
-    cluster.leader.link_changed(dead.me, up=False)
-    about = alive.me if command == "REMOVE" else dead.me
-    assert f"{dead.me} cannot be reached" in ask(cluster, client, "QUORATE.MEMBER", command, about)
+    cluster.leader.link_changed(dead.id, up=False)
+    about = alive.id if command == "REMOVE" else dead.id
+    assert f"{dead.id} cannot be reached" in ask(cluster, client, "QUORATE.MEMBER", command, about)
     assert len(voters(cluster)) == 3
     assert not cluster.leader.node.raft.is_transferring
 
@@ -104,20 +104,20 @@ def test_the_dead_one_may_be_removed(cluster, client):
     dead = cluster.followers[0]
     cluster.crash(dead)
     cluster.run(2 * SECOND)
-    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", dead.me) == "OK"
+    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", dead.id) == "OK"
     assert ask(cluster, client, "SET", "k", "v") == "OK"
 
 
 def test_only_leader_changes_members(cluster):
     follower = cluster.followers[0].connect()
     reply = ask(cluster, follower, "QUORATE.MEMBER", "REMOVE", 1)
-    assert reply == f"NOTLEADER client:{cluster.leader.me}"
+    assert reply == f"NOTLEADER client:{cluster.leader.id}"
 
 
 def test_concurrent_changes_are_refused(cluster, client):
     for follower in cluster.followers:
-        cluster.isolate(follower.me)
-    first, second = (follower.me for follower in cluster.followers)
+        cluster.isolate(follower.id)
+    first, second = (follower.id for follower in cluster.followers)
     assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", first, "FORCE") == "OK"
     reply = ask(cluster, client, "QUORATE.MEMBER", "REMOVE", second, "FORCE")
     assert reply == "TRYAGAIN not now: the change before this one is not committed yet"
@@ -157,7 +157,7 @@ def test_nonsense_is_refused(cluster, client, words, text):
 
 
 def test_addresses_are_changed(cluster, client):
-    follower = cluster.followers[0].me
+    follower = cluster.followers[0].id
     command = ("QUORATE.MEMBER", "ADDRESS", follower, "peer:99", "client:99")
     assert ask(cluster, client, *command) == "OK"
     assert members(cluster)[follower].peer_address == "peer:99"
@@ -166,12 +166,12 @@ def test_addresses_are_changed(cluster, client):
 def test_leader_adds_data_ids(cluster):
     leader = cluster.leader
     for follower in cluster.followers:
-        leader.node.members.identified(follower.me, f"data-{follower.me}")
+        leader.node.members.identified(follower.id, f"data-{follower.id}")
     cluster.run(SECOND)
     for server in cluster.up:
         known = server.node.raft.configuration
-        ids = {member.id: member.data_id for member in known.voters if member.id != leader.me}
-        assert ids == {other.me: f"data-{other.me}" for other in cluster.followers}
+        ids = {member.id: member.data_id for member in known.voters if member.id != leader.id}
+        assert ids == {other.id: f"data-{other.id}" for other in cluster.followers}
 
 
 # --------------------------------------------------------------------- leadership
@@ -180,7 +180,7 @@ def test_leader_adds_data_ids(cluster):
 def test_leader_hands_over_before_removal(cluster, client):
     # Otherwise it would never learn the outcomes of its clients' last commands.
     old = cluster.leader
-    client.send("QUORATE.MEMBER", "REMOVE", old.me)
+    client.send("QUORATE.MEMBER", "REMOVE", old.id)
     client.send("APPEND", "k", "x")
     cluster.settle()
     cluster.run(SECOND)
@@ -188,9 +188,9 @@ def test_leader_hands_over_before_removal(cluster, client):
     assert str(refusal) == "TRYAGAIN not now: leadership is handed over first"
     assert length == 1
     assert cluster.leader is not old
-    assert ask(cluster, cluster.leader.connect(), "QUORATE.MEMBER", "REMOVE", old.me) == "OK"
+    assert ask(cluster, cluster.leader.connect(), "QUORATE.MEMBER", "REMOVE", old.id) == "OK"
     cluster.run(SECOND)
-    assert old.me not in members(cluster)
+    assert old.id not in members(cluster)
 
 
 def test_removed_node_redirects_clients(
@@ -199,7 +199,7 @@ def test_removed_node_redirects_clients(
     removed, leader = cluster.followers[0], cluster.leader
     waiting = removed.connect()
     assert ask(cluster, waiting, "APPEND", "k", "x") == "1"
-    assert ask(cluster, leader.connect(), "QUORATE.MEMBER", "REMOVE", removed.me) == "OK"
+    assert ask(cluster, leader.connect(), "QUORATE.MEMBER", "REMOVE", removed.id) == "OK"
     waiting.send("APPEND", "k", "x")
     waiting.send("GET", "k")
     cluster.collect()
@@ -217,11 +217,11 @@ def test_removed_node_redirects_clients(
 def test_removed_node_without_leader(cluster):
     removed = cluster.followers[0]
     waiting = removed.connect()
-    cluster.isolate(removed.me)
+    cluster.isolate(removed.id)
     waiting.send("APPEND", "k", "x")
     cluster.settle()
     removed.node.removed()
-    removed.link_changed(cluster.leader.me, up=False)
+    removed.link_changed(cluster.leader.id, up=False)
     cluster.run(2 * Settings().election_timeout_us)
     (reply,) = waiting.take_replies()
     assert str(reply).startswith("UNKNOWN"), "it was on its way to the leader"
@@ -266,8 +266,8 @@ def test_no_transfer_to_lost_node(cluster, client):
     dead = cluster.followers[0]
     cluster.crash(dead)
     cluster.run(2 * SECOND)
-    refusal = ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", dead.me)
-    assert refusal == f"ERR node {dead.me} cannot be reached, so it cannot lead"
+    refusal = ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", dead.id)
+    assert refusal == f"ERR node {dead.id} cannot be reached, so it cannot lead"
     assert not cluster.leader.node.raft.is_transferring, "writes would wait"
 
 
@@ -277,7 +277,7 @@ def one_is_far_behind():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=8192))
     cluster.run_until_led()
     client, behind = cluster.leader.connect(), cluster.followers[0]
-    cluster.isolate(behind.me)
+    cluster.isolate(behind.id)
     for number in range(50):
         assert ask(cluster, client, "SET", f"key-{number}", "x" * 300) == "OK"
     cluster.holds = lambda packet: isinstance(packet.message, InstallSnapshot)
@@ -292,13 +292,13 @@ def test_needed_voters_are_not_removed(
     """Otherwise writes would be blocked until the follower has the snapshot."""
     cluster = one_is_far_behind
     client, (behind, other) = cluster.leader.connect(), cluster.followers
-    refusal = ask(cluster, client, "QUORATE.MEMBER", "REMOVE", other.me)
+    refusal = ask(cluster, client, "QUORATE.MEMBER", "REMOVE", other.id)
     assert refusal == (
-        f"TRYAGAIN not now: voter {behind.me} is being brought up, and is needed without member "
-        f"{other.me}"
+        f"TRYAGAIN not now: voter {behind.id} is being brought up, and is needed without member "
+        f"{other.id}"
     )
     assert len(voters(cluster)) == 3
-    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", behind.me) == "OK"
+    assert ask(cluster, client, "QUORATE.MEMBER", "REMOVE", behind.id) == "OK"
     assert ask(cluster, client, "SET", "k", "v") == "OK"
 
 
@@ -307,19 +307,19 @@ def test_no_transfer_to_lagging_node(
 ):
     cluster = one_is_far_behind
     client, behind = cluster.leader.connect(), cluster.followers[0]
-    refusal = ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", behind.me)
-    assert refusal == f"TRYAGAIN not now: node {behind.me} is being brought up"
+    refusal = ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", behind.id)
+    assert refusal == f"TRYAGAIN not now: node {behind.id} is being brought up"
     assert not cluster.leader.node.raft.is_transferring, "writes would wait"
     cluster.release()
     cluster.run(SECOND)
-    assert ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", behind.me) == "OK"
+    assert ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", behind.id) == "OK"
     cluster.run(SECOND)
     assert cluster.leader is behind
 
 
 def test_transfer_loses_no_commands(cluster, client):
     old, (other, _) = cluster.leader, cluster.followers
-    client.send("QUORATE.MEMBER", "TRANSFER", other.me)
+    client.send("QUORATE.MEMBER", "TRANSFER", other.id)
     client.send("APPEND", "k", "x")
     for server in cluster.followers:
         server.connect().send("APPEND", "k", "y")
@@ -333,8 +333,8 @@ def test_transfer_loses_no_commands(cluster, client):
 
 def test_lonely_leader_keeps_its_commands(cluster, client):
     other = cluster.followers[0]
-    cluster.isolate(other.me)
-    assert ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", other.me) == "OK"
+    cluster.isolate(other.id)
+    assert ask(cluster, client, "QUORATE.MEMBER", "TRANSFER", other.id) == "OK"
     client.send("SET", "k", "v")
     cluster.settle()
     assert client.take_replies() == []

@@ -47,7 +47,7 @@ def replace_learner(cluster):
 def lead_a_later_term(cluster):
     first = cluster.leader
     assert order(cluster, MEMBER, "TRANSFER") == "OK"
-    assert order(cluster, MEMBER, "TRANSFER", first.me) == "OK"
+    assert order(cluster, MEMBER, "TRANSFER", first.id) == "OK"
     assert cluster.leader is first
 
 

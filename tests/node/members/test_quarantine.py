@@ -106,7 +106,7 @@ def test_a_leader_hands_over_at_once_and_passes_no_result_on(cluster):
     results = []
 
     def note(packet):
-        if packet.sender == leader.me and isinstance(packet.message, ForwardAnswer):
+        if packet.sender == leader.id and isinstance(packet.message, ForwardAnswer):
             results.append(packet.message.data)
 
     cluster.loses = note
@@ -136,7 +136,7 @@ def test_the_cluster_goes_on_if_only_its_log_has_a_committed_write(seed):
     leader = cluster.run_until_led()
     server, other = cluster.followers
     quarantine(server)
-    cluster.isolate(other.me)
+    cluster.isolate(other.id)
     assert ask(cluster, leader, "INCR", "n") == 1
     cluster.crash(leader)
     cluster.heal()
@@ -152,8 +152,8 @@ def test_the_cluster_goes_on_if_the_other_voter_does_not_know_that_it_votes():
     cluster.loses = lambda packet: packet.to == 3 and leader.node.raft.configuration.is_voter(3)
     ask(cluster, leader, "QUORATE.MEMBER", "ADD", 3, "peer:3", "client:3", "data-3")
     cluster.run(SECOND)
-    assert server.node.raft.configuration.is_voter(new.me)
-    assert not new.node.raft.configuration.is_voter(new.me)
+    assert server.node.raft.configuration.is_voter(new.id)
+    assert not new.node.raft.configuration.is_voter(new.id)
     cluster.crash(leader)
     cluster.heal()
     cluster.loses = lambda _: False
@@ -223,5 +223,5 @@ def test_it_sends_no_snapshot_even_if_the_cluster_has_to_wait():
     assert "start the voters that are down" in actions["replica-quarantined"]
     cluster.restart(leader)
     cluster.run(5 * SECOND)
-    assert senders == {leader.me}
+    assert senders == {leader.id}
     assert ask(cluster, other, "STRLEN", "k") == 20_000

@@ -25,7 +25,7 @@ def read_clocks(cluster):
         for asked in cluster.up:
             date_ms = asked.node.level.dates.date_as_leader(cluster.now) or 0
             answer = ClockAnswer(cluster.now, asked.clock.unix_ms, date_ms)
-            asking.node.level.dates.answered(asked.me, answer, cluster.now)
+            asking.node.level.dates.answered(asked.id, answer, cluster.now)
 
 
 def set_clocks(cluster, *errors_ms):
@@ -37,7 +37,7 @@ def set_clocks(cluster, *errors_ms):
 def found(cluster):
     """Returns the nodes that show each finding, whatever its delay."""
     nodes = {
-        finding.name: [s.me for s in cluster.up if list(finding.detect(s.node.status()))]
+        finding.name: [s.id for s in cluster.up if list(finding.detect(s.node.status()))]
         for finding in DATE.findings
     }
     return {name: some for name, some in nodes.items() if some}
@@ -74,7 +74,7 @@ def test_of_two_clocks_the_one_that_differs_from_the_date_is_reported():
 def test_late_answer_says_nothing_about_a_clock(cluster):
     dates = cluster[1].node.level.dates
     answers = {
-        server.me: ClockAnswer(cluster.now, server.clock.unix_ms, 0) for server in cluster.up
+        server.id: ClockAnswer(cluster.now, server.clock.unix_ms, 0) for server in cluster.up
     }
     cluster.run(8 * SECOND)
     for node, answer in answers.items():
@@ -147,7 +147,7 @@ def test_follower_that_was_suspended_raises_no_alarm(cluster):
         date_ms = server.node.level.dates.date_as_leader(cluster.now)
         told_ms = 0 if date_ms is None else date_ms + later_ms
         clock_answer = ClockAnswer(asked_at, server.clock.unix_ms + later_ms, told_ms)
-        dates.answered(server.me, clock_answer, cluster.now)
+        dates.answered(server.id, clock_answer, cluster.now)
         assert not found(cluster)
 
     read_clocks(cluster)

@@ -103,7 +103,7 @@ def test_errors_count_by_code_and_values_do_not(cluster):
 def test_an_outage_shows_without_a_majority(cluster):
     old = cluster.leader
     writer, reader = old.connect(), old.connect()
-    cluster.isolate(old.me)
+    cluster.isolate(old.id)
     writer.send_raw(encode("SET", "k", "v") * 3)
     reader.send("GET", "k")
     cluster.run(4 * SECOND)
@@ -119,8 +119,8 @@ def test_an_outage_shows_without_a_majority(cluster):
     metrics = metrics_of(cluster, cluster.leader)
     assert by_label(metrics, "quorate_raft_role") == {"leader": 1}
     assert metrics["quorate_raft_leader_changes_total"] == 2
-    assert str(old.me) in by_label(metrics, "quorate_raft_follower_lag_entries")
-    assert metrics[f'quorate_raft_follower_in_touch{{member="{old.me}"}}'] == 0
+    assert str(old.id) in by_label(metrics, "quorate_raft_follower_lag_entries")
+    assert metrics[f'quorate_raft_follower_in_touch{{member="{old.id}"}}'] == 0
     cluster.heal()
     cluster.run(SECOND)
     assert not by_label(metrics_of(cluster, cluster.leader), "quorate_raft_follower_lag_entries")

@@ -80,7 +80,7 @@ def test_only_the_node_that_answers_counts_and_reports(cluster):
     what = "has refused 1 command at the limit `maxmemory`, last SET"
     what += " of user default at 10.0.0.7:5"
     assert findings(cluster) == [
-        f"warning: node {follower.me}: it {what}: {advice} [limit-reached]"
+        f"warning: node {follower.id}: it {what}: {advice} [limit-reached]"
     ]
     call(cluster, client, "CONFIG", "RESETSTAT")
     assert counted(cluster, follower) == {}

@@ -14,7 +14,7 @@ def test_lost_replies_are_counted_and_logged_once(cluster):
     server = cluster.leader
     send(cluster, server, "INCR", "n").close()
     assert not server.audit
-    cluster.isolate(server.me)
+    cluster.isolate(server.id)
     for command in ("INCR", "GET", "INCR"):
         send(cluster, server, command, "n").close()
     assert b"disconnects_during_write:2\r\n" in send(cluster, server, "INFO").take()

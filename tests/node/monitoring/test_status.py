@@ -52,7 +52,7 @@ def alone(cluster):
 
 
 def test_leader_address_on_every_node(cluster):
-    expected = f"client:{cluster.leader.me}".encode()
+    expected = f"client:{cluster.leader.id}".encode()
     assert [ask(cluster, server, "QUORATE.LEADER") for server in cluster.up] == [expected] * 3
 
 
@@ -70,7 +70,7 @@ def test_leader_address_after_change(cluster):
     new = cluster.leader
     assert new is not old
     for server in cluster.up:
-        assert ask(cluster, server, "QUORATE.LEADER") == f"client:{new.me}".encode()
+        assert ask(cluster, server, "QUORATE.LEADER") == f"client:{new.id}".encode()
         assert status(cluster, server)["term"] == new.node.raft.current_term
 
 
@@ -92,10 +92,10 @@ def test_the_status_of_each_node(cluster):
             "resident_bytes": 0,
             "has_listen_options": False,
             "is_moving_large_message": False,
-            "id": server.me,
+            "id": server.id,
             "role": "leader" if server is leader else "follower",
             "term": 1,
-            "leader": leader.me,
+            "leader": leader.id,
             "commit_index": 8,  # a no-op, the level, a session for each node, three writes
             "last_applied": 8,
             "last_index": 8,
@@ -119,10 +119,10 @@ def test_the_status_of_each_node(cluster):
                     "peer_address": f"peer:{member}",
                     "client_address": f"client:{member}",
                     "data_id": "",
-                    "match_index": 8 if server is leader and member != leader.me else None,
-                    "silent_ms": 0 if server is leader and member != leader.me else None,
-                    "is_in_touch": True if server is leader and member != leader.me else None,
-                    "answer_ms": 0 if server is leader and member != leader.me else None,
+                    "match_index": 8 if server is leader and member != leader.id else None,
+                    "silent_ms": 0 if server is leader and member != leader.id else None,
+                    "is_in_touch": True if server is leader and member != leader.id else None,
+                    "answer_ms": 0 if server is leader and member != leader.id else None,
                     "latest_level": LATEST,
                     "is_far_behind": False,
                 }
@@ -135,15 +135,15 @@ def test_the_status_of_each_node(cluster):
                 {"to": to, "is_up": False, "is_refused": False, "trouble": "it was not made yet"}
                 | {"losses": 0}
                 for to in (1, 2, 3)
-                if to != server.me
+                if to != server.id
             ],
-            "client_address": f"client:{server.me}",
-            "peer_address": f"peer:{server.me}",
+            "client_address": f"client:{server.id}",
+            "peer_address": f"peer:{server.id}",
             "cluster_id": "simulated",
             "cluster_identity": "",
             "predecessors": [],
             "data_id": "",
-            "pid": 4000 + server.me,
+            "pid": 4000 + server.id,
             "connections": 2 if server in (leader, first) else 1,  # the asking client counts
             "version": "1.2.3",
             "build": "interpreted",
@@ -183,7 +183,7 @@ def test_the_status_of_each_node(cluster):
 
 def test_a_node_that_lags_says_so(cluster):
     follower = cluster.followers[0]
-    cluster.isolate(follower.me)
+    cluster.isolate(follower.id)
     client = cluster.leader.connect()
     client.send("SET", "k", "v")
     cluster.settle()
@@ -194,21 +194,21 @@ def test_a_node_that_lags_says_so(cluster):
 
 def test_contact_is_judged_by_the_leader(cluster):
     leader, (cut, other) = cluster.leader, cluster.followers
-    cluster.isolate(cut.me)
+    cluster.isolate(cut.id)
     timeout = Settings().election_timeout_us
 
     def judged():
         return {member.id: member.is_in_touch for member in leader.node.status().members}
 
     cluster.run(timeout // 2)
-    assert judged() == {leader.me: None, cut.me: True, other.me: True}
+    assert judged() == {leader.id: None, cut.id: True, other.id: True}
     cluster.run(timeout)
-    assert judged() == {leader.me: None, cut.me: False, other.me: True}
+    assert judged() == {leader.id: None, cut.id: False, other.id: True}
 
 
 def test_refused_and_failed_links_differ(cluster):
     node = cluster.leader.node
-    other = cluster.followers[0].me
+    other = cluster.followers[0].id
 
     def link():
         return next(link for link in node.status().links if link.to == other)
@@ -247,11 +247,11 @@ def test_info_matches_status(cluster, words):
             "redis_version": "7.2.0",
             "redis_mode": "standalone",
             "quorate_version": "1.2.3",
-            "process_id": str(4000 + server.me),
+            "process_id": str(4000 + server.id),
             "run_id": server.node.status().data_id,
             "uptime_in_seconds": "1",
             "uptime_in_days": "0",
-            "client_address": f"client:{server.me}",
+            "client_address": f"client:{server.id}",
         },
         "Clients": {"connected_clients": "1", "blocked_clients": "0"},
         "Memory": {
@@ -287,7 +287,7 @@ def test_info_matches_status(cluster, words):
             "connected_slaves": "0",
             "raft_role": "follower",
             "raft_term": "1",
-            "raft_leader": str(cluster.leader.me),
+            "raft_leader": str(cluster.leader.id),
             "raft_commit_index": "6",
             "raft_last_applied": "6",
             "raft_state_bytes": str(server.store.raft_state_bytes),

@@ -33,7 +33,7 @@ def refusing():
 def a_leader_cut_off(cluster):
     """A leader that was replaced and has not noticed yet."""
     leader = cluster.leader
-    cluster.isolate(leader.me)
+    cluster.isolate(leader.id)
     return leader
 
 
@@ -47,7 +47,7 @@ def all_sent(server):
 def test_follower_names_the_leader(refusing):
     clients = all_sent(refusing.followers[0])
     refusing.settle()
-    refusal = b"-NOTLEADER client:%d\r\n" % refusing.leader.me
+    refusal = b"-NOTLEADER client:%d\r\n" % refusing.leader.id
     assert [client.take() for client in clients] == [refusal] * len(COMMANDS)
 
 
@@ -85,8 +85,8 @@ def test_local_commands_still_work(refusing):
     for command in (("GET", "k"), ("PING",), ("QUORATE.LEADER",)):
         client.send(*command)
     refusing.settle()
-    refusal = b"-NOTLEADER client:%d\r\n" % refusing.leader.me
-    address = b"$8\r\nclient:%d\r\n" % refusing.leader.me
+    refusal = b"-NOTLEADER client:%d\r\n" % refusing.leader.id
+    address = b"$8\r\nclient:%d\r\n" % refusing.leader.id
     assert client.take() == refusal + b"+PONG\r\n" + address
 
 
@@ -135,7 +135,7 @@ def test_plain_writes_survive_leader_changes(
         clients = [server.connect() for server in refusing.up]
         for round_ in range(3):
             if round_ == 1:
-                refusing.isolate(leader.me)
+                refusing.isolate(leader.id)
             sent_by = [[Sent(b"<%d>" % next(tokens), refusing.now)] for _ in clients]
             for client, (sent,) in zip(clients, sent_by, strict=True):
                 client.send("APPEND", "k", sent.token)

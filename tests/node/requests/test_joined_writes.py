@@ -99,7 +99,7 @@ def test_each_write_counts_as_command():
     cluster = Cluster(3, limits=NodeLimits(connection_pending=5))
     leader = cluster.run_until_led()
     client = leader.connect()
-    cluster.isolate(leader.me)
+    cluster.isolate(leader.id)
     client.send_raw(appends(20))
     cluster.settle()
     assert leader.node.gateway.is_congested(client.id)

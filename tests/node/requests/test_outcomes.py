@@ -32,7 +32,7 @@ def is_forward(packet):
 
 def stop_all_but(cluster, survivor):
     for server in list(cluster.up):
-        if server.me != survivor:
+        if server.id != survivor:
             cluster.crash(server)
 
 
@@ -53,7 +53,7 @@ def test_no_leader_means_not_executed(
     cluster,
 ):
     survivor = cluster.followers[0]
-    stop_all_but(cluster, survivor.me)
+    stop_all_but(cluster, survivor.id)
     cluster.run(UNTIL_SHED)
     clients = [survivor.connect() for _ in range(4)]
     clients[0].send("SET", "k", "v")
@@ -76,7 +76,7 @@ def test_not_executed_never_shows_up(
     cluster,
 ):
     survivor = cluster.followers[0]
-    stop_all_but(cluster, survivor.me)
+    stop_all_but(cluster, survivor.id)
     cluster.run(2 * SECOND)
     client = survivor.connect()
     client.send("APPEND", "k", "x")
@@ -107,7 +107,7 @@ def test_commands_wait_for_a_leader(cluster):
 
 def test_lonely_leader_reports_unknown(cluster):
     leader = cluster.leader
-    stop_all_but(cluster, leader.me)
+    stop_all_but(cluster, leader.id)
     clients = [leader.connect() for _ in range(3)]
     clients[0].send("SET", "k", "v")
     clients[1].send("GET", "k")
@@ -122,7 +122,7 @@ def test_old_leader_serves_no_stale_read(cluster):
     at_old = old.connect()
     at_old.send("SET", "k", "old")
     cluster.settle()
-    cluster.isolate(old.me)
+    cluster.isolate(old.id)
     readers = [old.connect() for _ in range(5)]
     for reader in readers:
         reader.send("GET", "k")
@@ -145,7 +145,7 @@ def test_old_leader_serves_no_stale_read(cluster):
 
 def test_read_moves_to_new_leader(cluster):
     old = cluster.leader
-    cluster.isolate(old.me)
+    cluster.isolate(old.id)
     reader = old.connect()
     reader.send("GET", "k")
     cluster.run(2 * SECOND)
@@ -162,7 +162,7 @@ def test_write_moves_to_new_leader(
     cluster,
 ):
     old = cluster.leader
-    cluster.isolate(old.me)
+    cluster.isolate(old.id)
     client = old.connect()
     client.send("APPEND", "k", "old")
     cluster.run(SECOND * 3 // 2)
@@ -318,7 +318,7 @@ def test_nonsense_answer_is_ignored(cluster, words, data):
 
 def test_backlog_shares_the_timeout(cluster):
     survivor = cluster.followers[0]
-    stop_all_but(cluster, survivor.me)
+    stop_all_but(cluster, survivor.id)
     cluster.run(2 * SECOND)
     client = survivor.connect()
     for _ in range(3):
@@ -335,7 +335,7 @@ def test_other_connections_do_not_delay(cluster, last):
     # A command that waited for an earlier one of its connection begins after later commands of
     # other connections. Its timeout still ends before theirs.
     survivor = cluster.followers[0]
-    stop_all_but(cluster, survivor.me)
+    stop_all_but(cluster, survivor.id)
     cluster.run(UNTIL_SHED)
     first, others = survivor.connect(), survivor.connect()
     first.send("GET", "k")
@@ -358,13 +358,13 @@ def test_late_write_times_out_in_time(
     cluster,
 ):
     follower = cluster.followers[0]
-    cluster.holds = lambda packet: packet.to == follower.me  # neither reads nor writes end
+    cluster.holds = lambda packet: packet.to == follower.id  # neither reads nor writes end
     cluster.run(UNTIL_SHED)
     late, others = follower.connect(), follower.connect()
     late.send("GET", "k")
     late.send("APPEND", "k", "late")
     cluster.run(1000)
-    cluster.isolate(follower.me)
+    cluster.isolate(follower.id)
     cluster.run(TIMEOUT - 2000)
     others.send("APPEND", "k", "other")
     cluster.run(1000)
@@ -424,7 +424,7 @@ def test_expired_session_reports_unknown():
     )
     cluster.run_until_led()
     follower = cluster.followers[0]
-    cluster.isolate(follower.me)
+    cluster.isolate(follower.id)
     cluster.run(SECOND)
     client, other = follower.connect(), cluster.leader.connect()
     cluster.run(SECOND)
