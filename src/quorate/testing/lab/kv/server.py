@@ -189,9 +189,12 @@ class KvServer:
         """Does all jobs, in no time, and begins the write; returns whether that is under way."""
         driver = self._driver
         while driver.jobs:
-            if not isinstance(driver.jobs[0], SendChunk):
-                self._schedule_turn()
+            job = driver.jobs[0]
             driver.run_job()
+            if isinstance(job, SendChunk):
+                assert not job.found_damage, "the lab damages no snapshot"
+            else:
+                self._schedule_turn()
             driver.report_job()
         if driver.write is not None:
             commands, self._commands_since_write = self._commands_since_write, 0

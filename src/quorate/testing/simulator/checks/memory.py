@@ -6,6 +6,7 @@ can be reached from it are counted.
 
 import gc
 from collections import deque
+from itertools import starmap
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 
 from quorate.kv.table.definition import Definition
@@ -18,7 +19,7 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 method would lead to the simulator."""
 
 _OBJECTS = 1000
-"""A node without entries and sessions holds about 700."""
+"""A node without entries and sessions holds about 750, and a leader up to 150 more."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
@@ -77,6 +78,10 @@ def _held_by(holder: object) -> list[object]:
     """
     if isinstance(holder, deque) and holder.maxlen is not None:
         return [item for item in holder if not isinstance(item, int)]
-    if isinstance(holder, dict) and isinstance(next(iter(holder.values()), None), Definition):
+    if isinstance(holder, dict) and all(starmap(_is_command_by_name, holder.items())):
         return []  # a table of commands, which all nodes share
     return gc.get_referents(holder)
+
+
+def _is_command_by_name(key: object, value: object) -> bool:
+    return isinstance(value, Definition) and key == value.name.upper().encode()

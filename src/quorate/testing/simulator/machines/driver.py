@@ -124,8 +124,8 @@ class MemoryDriver:
             if connection in sockets:
                 sockets[connection].close_when_sent()
         for connection in ready.evicted + ready.killed:
-            if connection in sockets:
-                sockets[connection].close()
+            if connection in sockets:  # the node has already freed the connection
+                sockets.pop(connection).close()
         for job in ready.backup_jobs:
             self._add_job(BackUp(job, self._backups, date_s=self._clock.unix_ms // 1000))
 
