@@ -35,11 +35,11 @@ from quorate.wire.peer_hello import Hello
 
 SECOND = 1_000_000
 START_MS = FIRST_UNIX_MS
-"""The date when a cluster begins."""
+"""The Unix time at which a cluster starts."""
 SEGMENT_SIZE = 32 * 1024
-"""Of the log on the disk."""
+"""The size of a log segment, in bytes."""
 LEVEL_1 = UNANNOUNCED_LEVELS
-"""What a node of the first release knows."""
+"""The feature levels that a node of the first release supports."""
 MANY_TURNS = 10_000
 """More rounds than a cluster needs to settle in any of these tests."""
 
@@ -182,7 +182,7 @@ class Server(SimulatedServer):
         self.largest_turn = 0
         """The most bytes of replies to all clients in one turn so far."""
         self.audit = []
-        """The lines of its log about changes."""
+        """The lines of its audit log."""
         self._cluster = cluster
 
     def _new_driver(self, store):
@@ -231,11 +231,11 @@ class Server(SimulatedServer):
 
     @property
     def clients(self):
-        """By the id of their connection."""
+        """Its clients, by connection id."""
         return self.driver.sockets if self.is_up else {}
 
     def greet(self, other):
-        """Connects to another server, and tells it about this one."""
+        """Delivers this server's hello to another server."""
         hello = Hello(
             cluster_id=CLUSTER_ID,
             sender=self.id,
@@ -328,16 +328,16 @@ class Cluster(SimulatedCluster):
 
     Args:
         size: the nodes have the ids 1 to `size`.
-        limits: of all nodes.
-        session_limits: the replicated ones.
-        settings: of Raft.
-        snapshots: when and how fast they are taken.
-        seed: of the election timeouts.
-        levels: that all nodes know.
-        admin_password: with which all nodes start.
-        memories: what the nodes may use, by id; unknown by default.
+        limits: the limits of each node.
+        session_limits: the replicated limits of sessions.
+        settings: the Raft settings.
+        snapshots: when and how fast snapshots are taken.
+        seed: determines the election timeouts.
+        levels: the feature levels that all nodes support.
+        admin_password: the password that all nodes start with.
+        memories: the bytes of memory that each node may use, by id; unknown by default.
         timer: ends the slices of long commands; without one, they do not pause.
-        features: that all nodes announce.
+        features: the features that all nodes announce.
     """
 
     def __init__(  # noqa: PLR0913 - keywords with defaults
@@ -366,14 +366,14 @@ class Cluster(SimulatedCluster):
             levels=levels,
             admin_password=admin_password,
         )
-        """With which a server starts."""
+        """The settings that a node gets at its next start."""
         self.held = []
         self.cut = set()
         """The directions, (sender, receiver), in which nothing gets through."""
         self.loses = lambda _: False
-        """Which packets are lost."""
+        """Decides whether a packet is lost."""
         self.holds = lambda _: False
-        """Which packets wait in `held` until `release`."""
+        """Decides whether a packet waits in `held` until `release`."""
         small_segments = msgspec.structs.replace(HEALTHY, segment_size=SEGMENT_SIZE)
         super().__init__(size, rng=random.Random(seed), settings=small_segments)
         for server in self.servers.values():
@@ -504,7 +504,7 @@ class Cluster(SimulatedCluster):
         raise AssertionError("it serves")
 
     def heal(self):
-        """All links and disks work again."""
+        """Repairs all links and disks."""
         cut, self.cut = self.cut, set()
         for sender, receiver in cut:
             if not {sender, receiver} & self.down:

@@ -5,7 +5,7 @@ them expired at once: "the system clock jumps forwards a year, the key expires",
 locks.
 
 Here servers read the wall clock only for the lines of their logs, to tell their process from
-others, and for the date after an outage, on which a majority has to agree. Sessions expire by
+others, and for the Unix time after an outage, on which a majority has to agree. Sessions expire by
 cluster time, which is in the entries of the log and grows with the leader's monotonic clock. A
 leader whose monotonic clock jumps was suspended: it steps down before it stamps an entry.
 """

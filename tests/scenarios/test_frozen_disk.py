@@ -1,4 +1,4 @@
-"""3 with real processes: the file system of the leader is frozen for ten seconds.
+"""Scenario 3 with real processes: the file system of the leader is frozen for ten seconds.
 
 `test_stalled_disk.py` tells the story. On a frozen file system no write and no sync ends until it
 is unfrozen; a process that waits for one cannot even be killed.

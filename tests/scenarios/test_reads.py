@@ -9,7 +9,7 @@ stale.
 Here each request has an id of its own, a round of confirmations counts only answers to messages
 that were sent after it began, and a leader that was paused steps down before it handles its queue.
 
-The test stops a leader with such messages in its queue, and lets it run again at many moments after
+The test stops a leader with such messages in its queue, and lets it run again at many points after
 the election of the next one, of which it has not heard, and which is slow to answer. Its clock went
 on meanwhile, so that it can notice the pause, or stood still.
 """

@@ -6,7 +6,7 @@ had lost the earlier ones; the follower died of that, again and again (LogCabin)
 could not start with the unfinished snapshot on their disk (etcd-io/etcd#7628,
 RedisLabs/redisraft#654).
 
-Here the leader repeats a piece that is not answered, and the follower tells where to continue. A
+Here the leader repeats a piece that is not answered, and the follower reports where to continue. A
 snapshot counts only when all of it is on the disk, and it replaces the state only when all of it
 was read. So a node may die at any piece, by a kill or a power failure, and while it reads: soon
 afterwards it has the same state as the others.

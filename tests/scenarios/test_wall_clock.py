@@ -1,4 +1,4 @@
-"""14 with real processes: the wall clock of the leader's machine is set a year ahead.
+"""Scenario 14 with real processes: the wall clock of the leader's machine is set a year ahead.
 
 `test_clocks.py` tells the story. libfaketime gives each node a wall clock of its own, which a file
 controls while the node runs; all other clocks are those of the machine.

@@ -1,4 +1,4 @@
-"""Ambushes inject their faults at the moments that they wait for."""
+"""Ambushes inject their faults when their triggers occur."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""In each simulated life the nodes compare their replicas, and any alarm of theirs is a failure."""
+"""In each simulated run the nodes compare their replicas, and any alarm of theirs is a failure."""
 
 import pytest
 

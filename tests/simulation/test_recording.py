@@ -1,4 +1,4 @@
-"""A recording shows what happened in a run, and recording changes nothing of the run."""
+"""A recording shows what happened in a run, and recording does not change the run."""
 
 import random
 from collections import Counter

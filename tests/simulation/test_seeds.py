@@ -46,9 +46,8 @@ def test_random_runs_pass(seeds):
     assert counts["states restored"] >= len(seeds)
 
 
-@batches(
-    range(3, 8, 2), size=20, last=540
-)  # a smaller batch may lose no disk: half of the runs don't
+# Half of the runs lose no disk, so a smaller batch might lose none at all.
+@batches(range(3, 8, 2), size=20, last=540)
 def test_random_runs_with_churn_pass(seeds):
     counts = run_all(RunOptions(seed=seed, seconds=5, churn=True) for seed in seeds)
     # Fewer appends than with fixed members: between two changes there may be no majority.

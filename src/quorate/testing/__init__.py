@@ -1,4 +1,4 @@
-"""What tests Quorate and proves its promises. Servers and clients never import it.
+"""The tools that test Quorate and check its guarantees. Servers and clients never import it.
 
 | folder | command | what it does |
 |---|---|---|
@@ -9,6 +9,6 @@
 | `demo` | `quorate demo` | kills real servers under load, then checks every write |
 | `checker` | `quorate check` | decides whether a recorded history is linearizable |
 
-`simulator` and `checker` are libraries that the others use. docs/internals/testing.md tells what
-each proves.
+`simulator` and `checker` are libraries that the others use. docs/internals/testing.md explains what
+each tool checks.
 """

@@ -13,7 +13,7 @@ from quorate.testing.checker.search import Outcome
 from quorate.testing.checker.verdict import KeyVerdict
 
 _SHOWN_BYTES = 60
-"""Of a longer value only the two ends are shown, each with half of this."""
+"""A longer value is shortened to its two ends, each with half this many bytes."""
 
 
 class Explanation(msgspec.Struct, frozen=True):

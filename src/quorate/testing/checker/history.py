@@ -27,13 +27,13 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     out of the history.
 
     Attributes:
-        client: its name; a client may have several operations at a time.
+        client: the name of the client; a client may have several operations at a time.
         kind: get, put, append or delete.
-        key: as bytes.
-        argument: of a put or an append; None for the others.
-        result: of a get, the value, or None if the key did not exist; an empty value is also
-            accepted for a missing key. Of an append, the new length in bytes, or None if unknown.
-            Of a delete, how many keys were removed (0 or 1), or None if unknown. Of a put, and of
+        key: the key that it operates on.
+        argument: the value of a put or an append; None for other kinds.
+        result: for a get, the value, or None if the key did not exist; an empty value is also
+            accepted for a missing key. For an append, the new length in bytes, or None if unknown.
+            For a delete, how many keys were removed (0 or 1), or None if unknown. For a put and for
             pending operations, None.
         called: when the call began.
         returned: when the call returned; None if the operation is pending.

@@ -1,9 +1,9 @@
 """The specification of a key with a value: put, append, get and delete.
 
 Values grow to many kilobytes by short appends, so a state does not hold its value. It only has to
-tell which reads are right. So all values that were read are sorted once, and a state is the range
-of those that begin with its value, and its length. An append narrows the range by comparing its
-argument with the bytes that follow there.
+determine which reads are right. So all values that were read are sorted once, and a state is the
+range of the sorted values that begin with its value, plus its length. An append narrows the range
+by comparing its argument with the bytes that follow there.
 
 If no value that was read begins with the state's value, the range is empty, and no read can be
 right until the next put or delete. All these states count as one, which is *hopeless*. Only if the
@@ -37,7 +37,7 @@ class KeySpecification:
         self._values = sorted({o.result for o in operations if isinstance(o.result, bytes)})
         self._position = {value: position for position, value in enumerate(self._values)}
         self.effects = [_effect(operation) for operation in operations]
-        self._tells_lengths = Effect.UPDATE in self.effects
+        self._reveals_lengths = Effect.UPDATE in self.effects
         numbers: dict[tuple[object, ...], int] = {}
         self.alike = [
             numbers.setdefault((o.kind, o.argument, o.result), len(numbers)) for o in operations
@@ -73,7 +73,7 @@ class KeySpecification:
 
     def is_hopeless(self, state: int) -> bool:
         """See `Specification`."""
-        return self._states[state] == _HOPELESS and not self._tells_lengths
+        return self._states[state] == _HOPELESS and not self._reveals_lengths
 
     def lost_reads(self, before: int, after: int) -> frozenset[int]:
         """See `Specification`.
@@ -163,8 +163,8 @@ class KeySpecification:
     def _intern(self, state: _State) -> int:
         first, end, length, exists = state
         if first == end:
-            is_told_apart = self._tells_lengths or not exists
-            state = (0, 0, length, exists) if is_told_apart else _HOPELESS
+            is_distinct = self._reveals_lengths or not exists
+            state = (0, 0, length, exists) if is_distinct else _HOPELESS
         number = self._numbers.setdefault(state, len(self._states))
         if number == len(self._states):
             self._states.append(state)

@@ -18,7 +18,7 @@ from quorate.testing.checker.search import Outcome
 from quorate.testing.checker.verdict import KeyVerdict
 
 MAX_SHOWN = 1_000
-"""Of a longer history only the operations around the break are shown."""
+"""In a longer history, only the operations around the break are shown."""
 
 _BEFORE_BREAK = 0.8
 """The part of the operations shown that were called before the blocked one, if there are enough."""
@@ -29,7 +29,7 @@ class _Bar(msgspec.Struct):
 
     Attributes:
         lane: the row.
-        client: its name.
+        client: the name of the client.
         kind: `get`, `put`, `append` or `delete`.
         summary: kind, argument and result.
         called: the time of the call.
@@ -57,7 +57,7 @@ class _Bar(msgspec.Struct):
     value: str | None = None
 
 
-class _Page(msgspec.Struct):
+class _HistoryPage(msgspec.Struct):
     key: str
     outcome: str
     headline: str
@@ -74,7 +74,7 @@ def render(verdict: KeyVerdict) -> str:
     """Returns a web page about one key.
 
     Args:
-        verdict: of the key, with any outcome.
+        verdict: the verdict on the key, with any outcome.
     """
     template = importlib.resources.files(__package__).joinpath("page.html").read_text("utf-8")
     data = msgspec.json.encode(_page(verdict)).decode()
@@ -82,7 +82,7 @@ def render(verdict: KeyVerdict) -> str:
     return template.replace("/*DATA*/null", data.replace("<", "\\u003c"))
 
 
-def _page(verdict: KeyVerdict) -> _Page:
+def _page(verdict: KeyVerdict) -> _HistoryPage:
     headline = "All results can be explained."
     details: tuple[str, ...] = ()
     if verdict.outcome is not Outcome.OK:
@@ -108,7 +108,7 @@ def _page(verdict: KeyVerdict) -> _Page:
         for operation in shown
     }
     _place(bars, verdict.linearization)
-    return _Page(
+    return _HistoryPage(
         key=quote(verdict.key),
         outcome=verdict.outcome.value,
         headline=headline,

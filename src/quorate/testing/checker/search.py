@@ -90,7 +90,7 @@ class SearchConfiguration(msgspec.Struct, frozen=True):
 
     Attributes:
         place: the next return to explain.
-        state: of the key.
+        state: the state of the key.
         required: the set of open operations that must take effect before they return.
         done: the set of open operations that have taken effect.
         last: the latest step that led here.
@@ -112,8 +112,8 @@ class OrderSearch:
     """The search through one key's history.
 
     Args:
-        operations: of one key.
-        specification: of that key.
+        operations: all operations on one key.
+        specification: the specification of that key.
         end: how many returns to explain. Operations that return later count as pending.
         max_steps: how many configurations to visit at most.
         is_expired: called regularly; if it returns True, the search ends.

@@ -26,8 +26,8 @@ class ReturnPoint(msgspec.Struct, frozen=True):
         due: the operation that returns.
         called: the set of operations called since the place before.
         open: the set of open operations.
-        reads: those of them that only read.
-        writes: those of them that are never refused.
+        reads: the open operations that only read.
+        writes: the open operations that are never refused.
         pending: how many pending operations have been called, without reads.
     """
 
@@ -43,8 +43,8 @@ class Timeline:
     """The places of one key's history.
 
     Args:
-        operations: of one key.
-        effects: of each operation.
+        operations: all operations on one key.
+        effects: the effect of each operation.
         end: how many returns to include. Operations that return later count as pending; those
             called after the last included return are left out.
 
@@ -75,7 +75,7 @@ class Timeline:
         """Returns the members of a set in the order of their returns.
 
         Args:
-            place: at which they are open.
+            place: a place at which the operations are open.
             operations: the set, without pending operations.
         """
         found = []

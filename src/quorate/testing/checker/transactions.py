@@ -1,16 +1,16 @@
 """Judges histories of transactions over several keys: are they strictly serializable?
 
-They are if the transactions can be put in one order that gives each what it has read, and in which
-none comes before another one that had ended when it began. To try all orders takes too long. But if
-no value is written twice, and each transaction reads what it replaces, then the versions of a key
-follow from what was seen, and so does for many pairs which comes first:
+They are if one order of the transactions explains all values that were read, and puts no
+transaction before another that had ended when it began. Trying all orders takes too long. But if
+no value is written twice, and each transaction reads what it replaces, then the reads determine the
+versions of each key. That orders many pairs of transactions:
 
 * the writer of a version before its readers;
 * the readers of a version, and its writer, before the one that replaces it;
-* a transaction that has ended before those that begin later;
-* of two that have increased a counter, the one with the lesser sum.
+* a transaction that has ended, before all that begin later;
+* of two transactions that increased a counter, the one with the smaller sum first.
 
-The history is strictly serializable if these rules make no circle (Adya, 1999).
+The history is strictly serializable if these rules form no cycle (Adya, 1999).
 """
 
 from collections import Counter, defaultdict
@@ -24,8 +24,8 @@ class Executed(msgspec.Struct, frozen=True, kw_only=True):
     """A transaction that was executed, or may have been.
 
     Attributes:
-        client: its name, for people.
-        begun: when it was sent, by one clock for all.
+        client: the name of the client, for error messages.
+        begun: when it was sent, by a clock that all clients share.
         ended: when its reply came; None if none came, and then it was perhaps not executed.
         read: the values that it found, by key; None for no value.
         written: the values that it set. No other transaction sets the same one.
@@ -52,7 +52,7 @@ class NotSerializableError(Exception):
     """There is no order that explains a history; the text says why.
 
     Attributes:
-        transactions: that contradict each other.
+        transactions: the transactions that contradict each other.
     """
 
     def __init__(self, text: str, *transactions: Executed) -> None:
@@ -75,9 +75,9 @@ def check_transactions(history: Iterable[Executed]) -> int:
     rules.add_versions()
     rules.add_counters(Counter(key for each in history for key in each.counting))
     rules.add_times()
-    circle = rules.find_circle()
-    if circle:
-        raise NotSerializableError("each of these came before the next", *circle)
+    cycle = rules.find_cycle()
+    if cycle:
+        raise NotSerializableError("each of these came before the next", *cycle)
     return len(executed)
 
 
@@ -86,7 +86,7 @@ def _versions(transaction: Executed) -> Iterable[tuple[str, str | None]]:
 
 
 class _Rules:
-    """Which transaction comes before which. A number beyond the last one is a moment."""
+    """The precedence graph. Numbers beyond the last transaction stand for points in time."""
 
     def __init__(self, executed: Sequence[Executed]) -> None:
         self._executed = executed
@@ -97,7 +97,7 @@ class _Rules:
             self._before[first].add(second)
 
     def add_versions(self) -> None:
-        """Adds what follows from the values that were read and written."""
+        """Adds the edges that follow from the values that were read and written."""
         writers: dict[tuple[str, str | None], int] = {}
         replaced_by: dict[tuple[str, str | None], int] = {}
         for number, each in enumerate(self._executed):
@@ -126,10 +126,10 @@ class _Rules:
                     self._add(number, replaced_by[version])
 
     def add_counters(self, unknown: Counter[str]) -> None:
-        """Adds what follows from the sums of counters.
+        """Adds the edges that follow from the sums of counters.
 
         Args:
-            unknown: how many more increases there may have been of each.
+            unknown: how many more increments each counter may have had.
         """
         sums: dict[str, dict[int, int]] = defaultdict(dict)
         for number, each in enumerate(self._executed):
@@ -146,8 +146,8 @@ class _Rules:
                 self._add(first, second)
 
     def add_times(self) -> None:
-        """Adds what follows from the times, by moments in their order: so there are few rules."""
-        moment = len(self._executed)
+        """Adds the real-time order, through a chain of points in time that keeps edges few."""
+        instant = len(self._executed)
         times = [(each.begun, 0, number) for number, each in enumerate(self._executed)]
         times += [
             (each.ended, 1, number)
@@ -156,14 +156,14 @@ class _Rules:
         ]
         for _, is_end, number in sorted(times):
             if is_end:
-                self._add(moment, moment + 1)
-                moment += 1
-                self._add(number, moment)
+                self._add(instant, instant + 1)
+                instant += 1
+                self._add(number, instant)
             else:
-                self._add(moment, number)
+                self._add(instant, number)
 
-    def find_circle(self) -> list[Executed]:
-        """Returns transactions of which each comes before the next, the last before the first."""
+    def find_cycle(self) -> list[Executed]:
+        """Returns the transactions of a cycle, in order; empty if there is no cycle."""
         waits = dict.fromkeys(range(len(self._executed)), 0)
         for later in self._before.values():
             for number in later:
@@ -176,10 +176,10 @@ class _Rules:
                 waits[later_one] -= 1
                 if not waits[later_one]:
                     free.append(later_one)
-        return self._walk_circle(set(waits)) if waits else []
+        return self._walk_cycle(set(waits)) if waits else []
 
-    def _walk_circle(self, rest: set[int]) -> list[Executed]:
-        """Returns a circle among numbers of which each is behind another one."""
+    def _walk_cycle(self, rest: set[int]) -> list[Executed]:
+        """Returns a cycle among vertices that all have a predecessor in `rest`."""
         earlier: dict[int, int] = {}
         for number in rest:
             for later in self._before.get(number, ()):
@@ -187,5 +187,5 @@ class _Rules:
         path = [next(iter(rest))]
         while path[-1] not in path[:-1]:
             path.append(earlier[path[-1]])
-        circle = path[path.index(path[-1]) + 1 :]
-        return [self._executed[each] for each in reversed(circle) if each < len(self._executed)]
+        cycle = path[path.index(path[-1]) + 1 :]
+        return [self._executed[each] for each in reversed(cycle) if each < len(self._executed)]

@@ -21,11 +21,11 @@ class KeyVerdict(msgspec.Struct, frozen=True):
     """The result for one key.
 
     Attributes:
-        key: as bytes.
+        key: the key that was checked.
         outcome: whether the key's operations have a linearization.
         operations: all operations on the key, in the order of their calls.
-        linearization: an order of those that took effect in which all results are right. If the
-            outcome is not OK, it explains the results only up to the return of `blocked`.
+        linearization: the operations that took effect, in an order that explains all results. If
+            the outcome is not OK, it explains the results only up to the return of `blocked`.
         blocked: the first operation whose result could not be explained; None if the outcome is OK.
             If the outcome is UNKNOWN, the search has ended there.
     """
@@ -133,7 +133,7 @@ def _longest_explained(
     beginnings, first in steps that double, then by bisection.
 
     Args:
-        found: by the search through the whole history.
+        found: the result of the search through the whole history.
         illegal: the number of returns in the shortest beginning known to be illegal.
         search: searches the beginning with this number of returns.
 

@@ -15,7 +15,7 @@ class NodeSample(msgspec.Struct, frozen=True):
     """The state of one node at one point in time.
 
     Attributes:
-        id: of the node.
+        id: the id of the node.
         is_running: whether its process is running.
         status: None if the node does not reply.
     """
@@ -39,7 +39,7 @@ class Sample(msgspec.Struct, frozen=True):
         at_s: seconds since the demo began.
         acknowledged: appends so far.
         rate: acknowledged appends per second since the last sample.
-        nodes: in the order of their ids.
+        nodes: the samples of the nodes, ordered by id.
     """
 
     at_s: float

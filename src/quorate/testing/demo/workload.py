@@ -25,7 +25,7 @@ class KeyAppends(msgspec.Struct):
     """The appends to one key, by the replies to them.
 
     Attributes:
-        key: as bytes.
+        key: the key that is appended to.
         sent: how many appends were started; they are numbered from 1.
         acknowledged: the numbers of acknowledged appends.
         unknown: the numbers of appends with an unknown outcome: executed once, or never.

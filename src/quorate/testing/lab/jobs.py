@@ -66,7 +66,7 @@ def run_one_after_another(
     """Runs jobs in this process, while a second process checks the histories of earlier ones.
 
     Args:
-        jobs: to run, in this order.
+        jobs: the jobs to run, in order.
         play: runs one job.
         judge: checks the packed histories of one job.
     """

@@ -24,8 +24,8 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
     """The result of checking all histories of one run.
 
     Attributes:
-        operations: how many were checked.
-        failure: in the course's words; None if all histories are linearizable.
+        operations: how many operations were checked.
+        failure: the failure in the course's words; None if all histories are linearizable.
         details: where the first history that is not linearizable broke, in lines.
     """
 
@@ -42,7 +42,7 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
         """Checks the histories one by one, up to the first that is not linearizable.
 
         Args:
-            histories: of one run.
+            histories: the histories of one run.
             describe: returns the details of a history that is not linearizable; `explained` by
                 default.
         """

@@ -39,7 +39,7 @@ class Record:
     """A file of outcomes. Each new outcome is appended at once.
 
     Args:
-        path: of the file, which may exist already.
+        path: the path of the file, which may exist already.
 
     Attributes:
         done: the outcomes that this code has produced.

@@ -34,15 +34,15 @@ class LabOutcome(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of one run of one test.
 
     Attributes:
-        name: of the scenario.
-        variant: of the scenario.
-        seed: of the run.
+        name: the name of the scenario.
+        variant: the variant of the scenario.
+        seed: the seed of the run.
         lines: what the course prints, in order.
-        results: of the passed parts.
+        results: the measurements of the passed parts.
         failure: the failed check in the course's words; None if the test has passed.
         details: the traceback of a failed assertion, or where a history broke; empty if one of the
             course's checks has failed.
-        duration_us: on the test's own clock.
+        duration_us: its duration on the test's own clock.
         trace: a checksum of all calls and replies. Two runs of one seed have equal checksums.
         judged: how many operations of clients were found linearizable.
         largest_raft_state: the most bytes of Raft state that a size check has found on a server;
@@ -88,7 +88,7 @@ def run_scenario(
         scenario: the test.
         seed: decides everything random.
         clock: virtual or real.
-        edition: of the course.
+        edition: the edition of the course.
         report: is called with each line of the course as soon as it is printed.
 
     Raises:

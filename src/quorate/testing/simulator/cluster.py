@@ -44,17 +44,17 @@ class SimulatedCluster:
     Args:
         size: the number of founders. None of them runs yet.
         rng: decides everything that is random; a fixed seed by default.
-        settings: of all servers.
+        settings: the settings that all servers share.
         network: how unreliable the network is at first.
         handshakes: servers exchange hellos and refuse each other, as in production. Changes of the
             members need that.
         draw_hardware: returns the clock and the speed of a new server; an exact clock by default.
-        watcher: is told of each message between servers.
+        watcher: observes each message between servers.
 
     Attributes:
-        servers: by id.
-        in_use: the servers that the invariants cover: the founders, and those that the caller adds
-            when it starts them.
+        servers: all servers, by id.
+        in_use: the servers that the invariants cover. At first these are the founders; the caller
+            appends each further server when it starts it.
         trace: the fingerprint of everything that was sent.
     """
 
@@ -126,7 +126,7 @@ class SimulatedCluster:
 
     @property
     def addresses(self) -> list[str]:
-        """At which clients reach the servers."""
+        """The client addresses of all servers."""
         return [address_of(node) for node in self.servers]
 
     @property
@@ -142,7 +142,7 @@ class SimulatedCluster:
 
     @property
     def leader(self) -> SimulatedServer:
-        """The leader of the greatest term."""
+        """The leader with the highest term."""
         return self.leaders[0]
 
     @property

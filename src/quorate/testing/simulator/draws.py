@@ -1,4 +1,4 @@
-"""Draws each setting of a simulated run by itself, from values that make a difference."""
+"""Draws the settings of a simulated run independently, from values that make a difference."""
 
 import random
 
@@ -14,9 +14,9 @@ _EXACT = (1000,)
 _GOOD = (990, 1000, 1010)
 _BAD = (300, 700, 1000, 1500)
 CLOCK_RATES = (_EXACT, _GOOD, _BAD, _BAD)
-"""In permille: each run has one of these, and each server draws its clock's rate from that."""
+"""Sets of clock rates in permille. Each run draws a set, and each server a rate from that set."""
 RATES_FOR_EXPIRY = (999, 1000, 1001)
-"""The same where keys have to expire in time."""
+"""The clock rates of runs in which keys have to expire on time."""
 
 
 def draw_network_faults(rng: random.Random) -> NetworkFaults:

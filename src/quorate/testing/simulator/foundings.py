@@ -2,11 +2,11 @@
 
 Each server keeps the command that founds the cluster, with or without `--rejoin`, so one that loses
 its disk tries to found the cluster again. Any number of disks may be lost. Faults come at drawn
-times, and at the moments when a server agrees to a founding, leads, or gets its first entry. In
+times, and whenever a server agrees to a founding, leads, or gets its first entry. In
 some runs a minority is kept from its first entry until the others have committed, and have failed.
 
 `OneHistory` is checked after each event. Then the faults end, and a leader has to commit an entry
-unless the disks that are left forbid that.
+unless too few disks have survived.
 """
 
 import random
@@ -60,7 +60,7 @@ class FoundingWorld:
             patiences[node] = None if rng.random() < rejoining_share else patience_us
             return hardware
 
-        cluster = SimulatedCluster(
+        self._cluster = cluster = SimulatedCluster(
             size,
             rng=network_rng,
             settings=settings,
@@ -96,7 +96,7 @@ class FoundingWorld:
             scheduler.after(delay_us, partial(self._start, server))
         for _ in range(rng.randrange(3)):
             rng.choice((self._isolate, self._cut_pair))(rng.choice(self._servers))
-        for server in self._left_out:  # it may learn of that server only from the others
+        for server in self._left_out:  # it hears of one random server only through the others
             self._network.cut(
                 links_between({server.id}, {rng.choice(self._servers).id} - {server.id})
             )
@@ -140,7 +140,7 @@ class FoundingWorld:
             self._scheduler.after(self._rng.randrange(self._longest_pause_us), inject)
 
     def _ambush(self, server: SimulatedServer) -> None:
-        """Strikes, with some probability, when a server has come to the next stage."""
+        """Strikes, with some probability, when a server reaches the next stage of the founding."""
         if server.node is None:
             return
         raft, founding = server.node.raft, server.node.founding
@@ -155,14 +155,14 @@ class FoundingWorld:
         if self._stages.setdefault(server.id, stage) != stage:
             self._stages[server.id] = stage
             if server in self._left_out:
-                self._network.cut(self._links_of(server))
+                self._network.cut(self._cluster.links_of(server))
             elif self._left_out and raft.commit_index:
-                self._turn_tables()
+                self._favour_left_out()
             if self._rng.random() < self._ambush_share:
                 victim = self._rng.choice((server, self._rng.choice(self._servers)))
                 self._scheduler.after(self._rng.randrange(2_000), partial(self._strike, victim))
 
-    def _turn_tables(self) -> None:
+    def _favour_left_out(self) -> None:
         """Lets the servers that were left out meet empty ones, while those with data are down."""
         others = [server for server in self._servers if server not in self._left_out]
         self._left_out = []
@@ -171,9 +171,6 @@ class FoundingWorld:
         self._lose_disk(others[0])
         for server in others[1:]:  # until the faults end
             server.kill(power=self._rng.random() < 0.5)
-
-    def _links_of(self, server: SimulatedServer) -> list[Link]:
-        return links_between({server.id}, {each.id for each in self._servers} - {server.id})
 
     def _strike(self, server: SimulatedServer) -> None:
         kinds: list[Callable[[SimulatedServer], None]]
@@ -193,7 +190,7 @@ class FoundingWorld:
         server.pause(self._draw_outage())
 
     def _isolate(self, server: SimulatedServer) -> None:
-        self._cut(self._links_of(server))
+        self._cut(self._cluster.links_of(server))
         self._happened["members cut off"] += 1
 
     def _cut_pair(self, server: SimulatedServer) -> None:

@@ -1,4 +1,4 @@
-"""A client that sends what a test tells it to send."""
+"""A client through which a test sends commands by hand."""
 
 from collections import deque
 from collections.abc import Callable
@@ -14,10 +14,10 @@ class SentCommand(msgspec.Struct, eq=False):
     """A command and its reply. Times are virtual microseconds.
 
     Attributes:
-        arguments: of the command.
+        arguments: the name and arguments of the command.
         begun: when it was sent.
         ended: when its reply arrived; None until then.
-        reply: the reply.
+        reply: valid once `ended` is set.
     """
 
     arguments: tuple[bytes | str | int, ...]

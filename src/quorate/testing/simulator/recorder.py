@@ -1,8 +1,8 @@
 """Records one run of a simulated cluster.
 
-A `World` calls its `RunRecorder`, which changes nothing of what happens. Of a long run, the oldest
+A `World` calls its `RunRecorder`, which changes nothing of what happens. In a long run, the oldest
 messages, calls and changes of log indices are dropped. Leaders, terms, faults and the reasons why
-servers were down are kept for all of it.
+servers were down are kept for the whole run.
 """
 
 import re
@@ -46,22 +46,22 @@ from quorate.testing.simulator.recording import (
 )
 
 MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
-"""See `RunRecorder`. With these limits, the page on a recording has about 15 MB."""
+"""See `RunRecorder`. With these limits, the web page of a recording has about 15 MB."""
 MAX_TEXT = 4_000
 """A longer text has its middle cut out: the message of a failed check may hold whole values."""
 _SHOWN_ELEMENTS = 3
 _HEARTBEAT = "Heartbeat"
 
 
-class _Seen(NamedTuple):
-    """What may change on a server without its acting."""
+class _ProcessState(NamedTuple):
+    """The state of a server that can change while the server does nothing."""
 
     node: Node | None
     is_paused: bool
 
 
 class MessageCopy:
-    """Records what becomes of a copy of a message."""
+    """Records whether a copy of a message arrives."""
 
     def __init__(self, message: RecordedMessage, scheduler: Scheduler) -> None:
         self._message = message
@@ -83,7 +83,7 @@ class RunRecorder:
 
     Args:
         max_messages: how many copies of messages are kept.
-        max_details: how many states are kept that differ from the one before in indices alone.
+        max_details: how many states are kept in which only log indices have changed.
         max_calls: how many calls are kept, besides those that contradict each other.
     """
 
@@ -100,7 +100,7 @@ class RunRecorder:
         self._scheduler = Scheduler()
         self._servers: Iterable[SimulatedServer] = ()
         self._history = History()
-        self._seen: dict[NodeId, _Seen] = {}
+        self._seen: dict[NodeId, _ProcessState] = {}
         self._last_active: list[NodeId] = []
         self._latest: dict[NodeId, ServerSample] = {}
         self._turning_points: list[ServerSample] = []
@@ -122,7 +122,7 @@ class RunRecorder:
 
         Args:
             scheduler: virtual time.
-            servers: all that may ever run.
+            servers: all servers that may ever run.
             history: the calls of the clients.
         """
         self._scheduler = scheduler
@@ -133,7 +133,7 @@ class RunRecorder:
         """Records the new states of servers; called before `has_acted` is reset."""
         active: list[NodeId] = []
         for server in self._servers:
-            seen = _Seen(server.node, server.is_paused)
+            seen = _ProcessState(server.node, server.is_paused)
             if server.has_acted or self._seen.get(server.id) != seen:
                 self._seen[server.id] = seen
                 self._note_state(server)
@@ -150,7 +150,7 @@ class RunRecorder:
         if kind == _HEARTBEAT:
             self._heartbeats.add((sender, message_id))
         elif kind == "AppendEntriesAnswer" and (to, message_id) in self._heartbeats:
-            kind = "HeartbeatAnswer"  # only its request tells it from others
+            kind = "HeartbeatAnswer"  # only its request distinguishes it from other answers
         recorded = RecordedMessage(
             kind=kind,
             sender=sender,
@@ -229,7 +229,7 @@ class RunRecorder:
             self._drop_detail()
 
     def _drop_detail(self) -> None:
-        """Drops the oldest state, unless more than its indices are new in it."""
+        """Drops the oldest state if only log indices changed in it; otherwise archives it."""
         oldest = self._details.popleft()
         before = next(
             (state for state in reversed(self._turning_points) if state.node == oldest.node), None

@@ -1,6 +1,6 @@
 """The recording of one simulated run: states of servers, messages, faults and clients' calls.
 
-A `recorder.Recorder` makes it, and the page of `quorate swarm --record` shows it.
+A `recorder.RunRecorder` makes it, and the web page of `quorate swarm --record` shows it.
 """
 
 from collections.abc import Sequence
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 UNDER_WAY, ARRIVED, LOST, CUT_OFF = "under way", "arrived", "lost", "cut off"
-"""What can become of a message."""
+"""The possible fates of a message."""
 
 
 class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -17,7 +17,7 @@ class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     While it is down, all fields but the first four are 0.
 
     Attributes:
-        at: since when.
+        at: the time from which this state holds.
         node: the id of the server.
         role: `leader`, `candidate`, `pre-candidate`, `follower`, `learner`, `outsider` (not a
             member by its own configuration) or `down`.
@@ -82,7 +82,7 @@ class RecordedFault(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     Attributes:
         at: when it happened.
         until: when it ended, or was to end; None if it has no duration.
-        what: its name.
+        what: the name of the fault or command.
         nodes: the servers that it concerns; empty if it concerns none in particular.
     """
 
@@ -136,12 +136,12 @@ class RecordedFailure(msgspec.Struct, frozen=True, kw_only=True):
 class Recording(msgspec.Struct, frozen=True, kw_only=True):
     """One run. All times are virtual microseconds, and all lists are in the order of time.
 
-    Of a long run, only the last messages, states and calls are kept.
+    In a long run, only the last messages, states and calls are kept.
 
     Attributes:
         ended: how long it lasted.
         nodes: the servers that ever ran.
-        states: their states.
+        states: the states of these servers.
         messages: the messages between them.
         marks: faults, and commands of the operator.
         calls: the calls of clients.

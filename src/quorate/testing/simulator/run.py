@@ -5,7 +5,7 @@ import random
 import msgspec
 
 _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
-"""How long no server can lead in the middle of a run with an upgrade, by frequency."""
+"""The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -15,8 +15,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         seed: determines everything else.
         seconds: virtual seconds with faults.
         churn: an operator changes the members, servers exchange hellos, and disks are lost.
-        upgrade: servers learn a later level one after the other, and keys expire. All servers may
-            be down for a while, and wall clocks lie; no other clock is faulty.
+        upgrade: nodes are upgraded to a later feature level one by one, and keys expire. All
+            servers may be down for a while, and wall clocks lie; no other clock is faulty.
         users: users, their passwords and their rules change while their clients work.
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         scripts: clients run Lua scripts and functions, some of which reach a limit.
@@ -85,7 +85,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 _UPGRADES = 0.3
 """The share of runs of a swarm in which servers are upgraded."""
 _SLICED = 0.7
-"""The share in which commands pause."""
+"""The share of runs in which commands pause."""
 
 
 def draw_options(  # noqa: PLR0913 - one for each option
@@ -103,8 +103,8 @@ def draw_options(  # noqa: PLR0913 - one for each option
     tempo: int | None = None,
     without: tuple[str, ...] = (),
 ) -> RunOptions:
-    """Returns the options of a run in a swarm; those not given are drawn from the seed."""
-    rng = random.Random(f"life of {seed}")
+    """Returns the options of a run in a swarm; missing options are drawn from the seed."""
+    rng = random.Random(f"life of {seed}")  # another text would change the run of every seed
     drawn_churn, drawn_tempo = rng.random() < 0.5, rng.choice((12, 18, 24))
     return RunOptions(
         seed=seed,
@@ -126,8 +126,8 @@ class RunReport(msgspec.Struct, frozen=True):
     """What happened in one run.
 
     Attributes:
-        seed: of the run.
-        servers: how many ever ran.
+        seed: the seed of the run.
+        servers: how many servers were ever started.
         members: how many members the cluster had at the end.
         changes: how often the members changed.
         virtual_us: how long it lasted.

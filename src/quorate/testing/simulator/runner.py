@@ -40,7 +40,7 @@ class RunResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one run.
 
     Attributes:
-        options: of the run.
+        options: the options of the run.
         report: what happened in it; None if it failed.
         failure: how it failed; None if it passed.
         faults: how often each kind of fault happened.
@@ -100,8 +100,9 @@ def _failure(error: Exception, world: World) -> RunFailure:
 def shrink(failed: RunResult) -> RunResult:
     """Returns the smallest run found that fails in the same way; perhaps the given one.
 
-    It ends when it fails, and lacks every kind of fault and every client without which it still
-    fails. Two failures are the same if the same line of code raised them.
+    The smaller run ends right after the failure, and leaves out every kind of fault and every
+    client that the failure does not need. Two failures are the same if the same line of code raised
+    them.
     """
     assert failed.failure is not None
     smallest = failed

@@ -34,7 +34,7 @@ class ServerSettings(msgspec.Struct, frozen=True, kw_only=True):
         node: the settings of its node.
         sync_us: the longest usual time of a sync.
         slow_sync: the probability that a sync takes up to 100 times as long.
-        segment_size: of its log, in bytes.
+        segment_size: the size of a log segment, in bytes.
         call_pause_us: the longest pause between two attempts to connect to another server.
         turn_us: the time from an event to the turn of the driver that handles it, with all other
             events that have arrived by then.

@@ -2,7 +2,7 @@
 
 First phase, safety: faults of all kinds while clients work. Second phase, liveness: the faults end,
 and every call must end soon. If the members never change, a minority stays disabled at first, and
-the others must serve alone. Then the final state is compared with what the clients were told.
+the others must serve alone. Then the final state is compared with the replies that the clients got.
 """
 
 import contextlib
@@ -45,7 +45,7 @@ HEALING_US = 30 * SECOND_US
 _QUIET_US = 2 * SECOND_US
 """How long removed servers are watched at the end: they must not disturb the members."""
 _SIZES = (1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7)
-"""How many servers a cluster starts with, by frequency."""
+"""How many servers a cluster starts with; repeated values are drawn more often."""
 _MAX_SERVERS = 7
 """How many servers there are, members or not, if the members change."""
 _LOSES_DISKS = 0.5
@@ -58,7 +58,7 @@ class World:
 
     Args:
         options: determine everything that happens.
-        recorder: records it.
+        recorder: records the run.
     """
 
     def __init__(self, options: RunOptions, recorder: RunRecorder | None = None) -> None:
@@ -293,7 +293,7 @@ class World:
             self._faults.restart_all()
 
     def _check_quiet(self) -> None:
-        """Checks that removed servers, which may not know that, don't cause elections."""
+        """Checks that removed nodes cause no elections, even if they are unaware of the removal."""
         leaders = self._invariants.leaders
         self._scheduler.run_until(self._scheduler.now + _QUIET_US, self._after_event)
         elected = self._invariants.leaders - leaders
@@ -301,7 +301,7 @@ class World:
             raise LivenessError(f"{elected} leaders were elected after the faults had ended")
 
     def _describe_problem(self) -> str:
-        """Returns what is not as it should be; empty if everything is."""
+        """Returns why the cluster is not healthy yet; empty if it is healthy."""
         members = self._members()
         problem = _describe_busy(self._mix.clients.values()) or describe_down(members)
         if problem:

@@ -25,7 +25,7 @@ _FIELDS = {
 }
 
 
-class _Page(msgspec.Struct):
+class _RunPage(msgspec.Struct):
     """The data of the page.
 
     Attributes:
@@ -49,7 +49,7 @@ def render(recording: Recording, *, title: str, replay: str = "") -> str:
         title: names the run.
         replay: the command that replays it.
     """
-    data = msgspec.json.encode(_Page(title, replay, _FIELDS, recording)).decode()
+    data = msgspec.json.encode(_RunPage(title, replay, _FIELDS, recording)).decode()
     # So that no text in the recording can close the script element that holds it.
     data = data.replace("<", "\\u003c")
     return re.sub(

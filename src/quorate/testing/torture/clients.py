@@ -50,7 +50,7 @@ _CLERK_METHODS = {
 _REDIS_METHODS = {Kind.GET: "get", Kind.PUT: "set", Kind.APPEND: "append", Kind.DELETE: "delete"}
 _REDIS_COMMANDS = {"GET", "SET", "APPEND", "DEL"}
 
-# Errors that these clients give no reason for.
+# Errors that these clients should never cause.
 _UNEXPECTED = (CommandError, TooManyCallsError, TooManySessionsError, SessionMisusedError)
 
 

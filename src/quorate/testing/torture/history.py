@@ -33,7 +33,7 @@ _LIST_WEIGHTS = {Kind.GET: 3, Kind.APPEND: 7}
 
 
 class CallStatus(enum.StrEnum):
-    """The outcome of a call, as its client was told."""
+    """The outcome of a call, as it was reported to its client."""
 
     ACKNOWLEDGED = "acknowledged"
     NOT_EXECUTED = "not executed"
@@ -132,7 +132,7 @@ class ClientCall(msgspec.Struct, eq=False):
 
 
 class FinishedCall(msgspec.Struct, frozen=True):
-    """What the statistics need of a call. Times are microseconds."""
+    """The data of a call that the statistics need. Times are microseconds."""
 
     client: str
     finished: int
@@ -189,7 +189,7 @@ class HistoryRecorder:
     ) -> None:
         """Records the outcome of a call, and the result if it was acknowledged.
 
-        A write that was never sent counts as not executed, whatever its client was told.
+        A write that was never sent counts as not executed, whatever was reported to its client.
         """
         with self._lock:
             if not call.sent and call.kind is not Kind.GET:

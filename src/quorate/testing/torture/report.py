@@ -112,7 +112,7 @@ class _Band(msgspec.Struct, frozen=True):
     texts: Sequence[str]
 
 
-class _Page(msgspec.Struct, frozen=True):
+class _TorturePage(msgspec.Struct, frozen=True):
     """The data that the script of `page.html` draws."""
 
     passed: bool
@@ -128,7 +128,7 @@ class _Page(msgspec.Struct, frozen=True):
 def render_page(result: TortureResult) -> str:
     """Returns the page as HTML."""
     settings, statistics = result.settings, result.statistics
-    page = _Page(
+    page = _TorturePage(
         passed=result.has_passed,
         verdict=verdict(result),
         headline=f"{settings.nodes} nodes, {statistics.seconds:.0f} s, seed {settings.seed}: "

@@ -56,7 +56,7 @@ class FaultStatistics(msgspec.Struct, frozen=True):
         count: how often it was injected.
         longest_s: the longest time until the cluster had recovered.
         longest_gap_s: the longest time without an acknowledged write, during or soon after one.
-        alone_gap_s: the same, for faults that overlapped with no other; None if all did.
+        alone_gap_s: the longest gap of a fault that overlapped with no other; None if all did.
     """
 
     kind: str
@@ -144,7 +144,7 @@ class TortureResult(msgspec.Struct, frozen=True, kw_only=True):
         faults: all faults, in the order in which they were injected.
         check: the check of the histories.
         resent: how many commands redis-py has sent again.
-        transactions: how many were executed.
+        transactions: how many transactions were executed.
         recovery_s: how long the cluster took to recover after the last fault.
         longest_stall_s: the longest time for which the event loop of this process was blocked.
         usage: the memory and files that the servers used.

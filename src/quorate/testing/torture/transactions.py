@@ -1,4 +1,4 @@
-"""Clients with transactions over a few keys, and the judgement of what they have seen."""
+"""Clients with transactions over a few keys, and the check of what they read."""
 
 import random
 import threading
@@ -35,14 +35,14 @@ class TransactingClient:
 
     Args:
         servers: the client addresses of the nodes.
-        name: the client's name; begins the values that it sets.
-        rng: chooses everything.
+        name: the client's name, and the prefix of the values that it sets.
+        rng: makes all random choices.
 
     Attributes:
-        name: of the client.
-        history: what was executed, or may have been.
+        name: the client's name.
+        history: the transactions that were executed, or may have been.
         expired_leases: the values of the leases that it has seen expire.
-        unexpected_errors: other errors than faults explain.
+        unexpected_errors: errors that no fault explains.
     """
 
     def __init__(self, servers: Sequence[str], name: str, rng: random.Random) -> None:
@@ -60,7 +60,7 @@ class TransactingClient:
         self._lease: str | None = None
 
     def run(self, stopping: threading.Event) -> None:
-        """Executes transactions until it is told to stop; after a failure, on another node."""
+        """Executes transactions until it is stopped; after a failure, on another node."""
         while not stopping.wait(self._rng.uniform(0, 2 * _MEAN_PAUSE_S)):
             host, port = parse_address(self._rng.choice(self._servers))
             retry = Retry(NoBackoff(), 0)

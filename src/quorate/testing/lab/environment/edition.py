@@ -10,8 +10,8 @@ SECOND_US = 1_000_000
 class Edition(enum.IntEnum):
     """A year of the course; 2018 is the default.
 
-    An edition decides titles, columns and cluster sizes. Tests that only later editions have run in
-    all of them here, and each check is the strictest of any edition.
+    An edition decides titles, columns and cluster sizes. Tests that were added in later editions
+    run in every edition here, and each check is the strictest of any edition.
     """
 
     Y2018 = 2018
@@ -32,10 +32,10 @@ class PartResult(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         title: as printed when the part began.
-        duration_us: on the test's own clock.
+        duration_us: its duration on the test's own clock.
         servers: the size of the cluster.
         calls: remote procedure calls, delivered or not.
-        bytes: of the arguments of all calls and of the delivered replies.
+        bytes: the size of the arguments of all calls and of the delivered replies.
         operations: entries committed (Raft), or clients' operations (key/value).
     """
 

@@ -1,6 +1,6 @@
 """The course's simulated network (its package `labrpc`): remote procedure calls that may fail.
 
-Clients call through *ends*. An end is connected to the name of one server, for good, and can be
+Clients call through *ends*. An end is connected to the name of one server, permanently, and can be
 enabled and disabled at any time. These are the steps of one call:
 
 1. The call is counted. Which server object gets it, and whether the network is reliable and
@@ -45,7 +45,7 @@ class RpcService(Protocol):
         """Executes a method, for as long as it takes.
 
         Args:
-            method: the name behind the service's, as in `Raft.RequestVote`.
+            method: the part after the service's name, as in `Raft.RequestVote`.
             arguments: encoded, as the caller gave them.
         """
         ...
@@ -97,14 +97,14 @@ class LabNetwork:
     Args:
         tasks: runs the handlers.
         rng: for losses and delays.
-        costs: of calls, in virtual time.
+        costs: how much virtual time calls take.
 
     Attributes:
         reliable: if not, requests and replies are delayed and lost.
         long_delays: whether calls that cannot be delivered take up to 7 s to fail.
         long_reordering: whether replies are delayed, so that they overtake each other.
         total_count: calls so far, delivered or not.
-        total_bytes: of the arguments of all calls and of the delivered replies.
+        total_bytes: the size of the arguments of all calls and of the delivered replies.
         trace: a checksum of all calls and replies, equal for two runs of one seed.
     """
 
@@ -123,7 +123,7 @@ class LabNetwork:
         self._servers: dict[object, LabServer] = {}
         self._is_closed = False
         # Calls whose handlers are running, by the time of their next check.
-        self._pending: deque[tuple[int, _Call]] = deque()
+        self._pending: deque[tuple[int, _RemoteCall]] = deque()
         self._check_is_due = False
 
     # ------------------------------------------------------------------ ends and servers
@@ -176,7 +176,7 @@ class LabNetwork:
             delay = self.rng.randrange(limit) * MILLISECOND_US
             self.scheduler.after(delay, lambda: result.set(None))
             return result
-        _Call(self, end, server, method, arguments, result).send()
+        _RemoteCall(self, end, server, method, arguments, result).send()
         return result
 
     def hop_us(self) -> int:
@@ -188,7 +188,7 @@ class LabNetwork:
         """Whether the end is disabled, or its name belongs to another server."""
         return not end.is_enabled or self._servers.get(end.server_name) is not server
 
-    def watch(self, call: "_Call") -> None:
+    def watch(self, call: "_RemoteCall") -> None:
         """Checks a call every 100 ms until its handler has returned."""
         self._pending.append((self.scheduler.now + CHECK_US, call))
         self._set_check()
@@ -211,7 +211,7 @@ class LabNetwork:
         self._set_check()
 
 
-class _Call:
+class _RemoteCall:
     """One call that has a server, up to its result."""
 
     __slots__ = (

@@ -36,7 +36,7 @@ _Answer = (
     | ForwardAnswer
 )
 MAX_REPORTED_FAILURES = 2
-"""Failures in a row that are reported. After more of them the server is probably out of reach."""
+"""How many failures in a row are reported. After more, the server is probably unreachable."""
 _NO_ANSWER = b""
 _UNANSWERED_US = 2_000_000
 """After this time a request is not answered any more."""
@@ -51,8 +51,8 @@ class PeerCalls:
     """Calls other servers, and handles their calls as the service `Raft`.
 
     Args:
-        tasks: has the clock.
-        ends: to each server, itself included, by their numbers from 0.
+        tasks: provides the clock.
+        ends: an end to each server, this one included, by server number from 0.
         me: this server's number.
         receive: is called with each message and its sender.
         lost: is called when a call to a server has failed, so that the core need not wait for its

@@ -13,7 +13,7 @@ from quorate.testing.lab.environment.network import LabNetwork
 from quorate.testing.simulator.machines.tasks import Tasks
 
 TIME_LIMIT_US = 120 * SECOND_US
-"""For one test. It is checked whenever a part of the test ends."""
+"""The time limit of one test. It is checked whenever a part of the test ends."""
 
 
 class CheckFailedError(AssertionError):
@@ -27,7 +27,7 @@ class LabWorld:
         tasks: runs the test's coroutines and has its clock.
         seed: decides everything random.
         costs: how much virtual time calls and writes take.
-        edition: of the course.
+        edition: the edition of the course.
         report: is called with each line that the course prints.
         takes_snapshots: whether servers take a snapshot as often as they can.
 
@@ -108,7 +108,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     """One test of the lab.
 
     Attributes:
-        name: of the course's test function, such as `TestBasicAgree2B`.
+        name: the name of the course's test function, such as `TestBasicAgree2B`.
         part: the part of the lab that it grades: `2A` to `2D`, `3A` or `3B`.
         variant: the kind of servers or clients that it runs with, such as `figure2`.
         run: runs the test; raises `CheckFailedError` where the course's test fails.

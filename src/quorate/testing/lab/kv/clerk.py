@@ -48,7 +48,7 @@ class LabClerk:
     """One clerk. Its calls return when they have been executed.
 
     Args:
-        ends: to the servers, in any order.
+        ends: an end to each server, in any order.
         tasks: runs the clerk.
         rng: for the jitter of its backoff.
     """

@@ -84,9 +84,9 @@ class RecordedClerk:
 
     Args:
         clerk: executes the operations.
-        tasks: has the clock.
+        tasks: provides the clock.
         history: records the operations.
-        number: of this client in the history.
+        number: the number of this client in the history.
     """
 
     def __init__(self, clerk: LabClerk, tasks: Tasks, history: ClientHistory, number: int) -> None:
@@ -127,11 +127,11 @@ class RecordedPlainClient:
     writes that the node reports as not executed.
 
     Args:
-        ends: to all servers.
+        ends: an end to each server.
         rng: chooses the node.
-        tasks: has the clock.
+        tasks: provides the clock.
         history: records the operations.
-        number: of this client in the history.
+        number: the number of this client in the history.
     """
 
     def __init__(

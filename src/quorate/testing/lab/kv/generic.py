@@ -22,12 +22,12 @@ class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         part: `3A` or `3B`.
-        clients: how many work at the same time.
-        servers: how many.
-        unreliable: whether the network is.
+        clients: how many clients work at the same time.
+        servers: the number of servers.
+        unreliable: whether the network is unreliable.
         crash: whether all servers are restarted after each round.
         partitions: whether the servers are repeatedly cut in two.
-        max_raft_state: of each server, in bytes; `NEVER` for no snapshots.
+        max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
         random_keys: whether clients share all keys. Then only the history shows whether their reads
             are right.
         plain: whether the clients are plain Redis clients. A key with a write of unknown outcome is

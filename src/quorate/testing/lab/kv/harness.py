@@ -48,12 +48,12 @@ class KvCluster:
     """Several servers, the network between them, and the ends of their clients.
 
     Args:
-        world: of the test.
-        servers: how many.
-        unreliable: whether the network is, once all servers are connected.
-        max_raft_state: of each server, in bytes; `NEVER` for no snapshots.
-        settings: of Raft.
-        session_limits: of the servers' session tables; those of production by default.
+        world: the world of the test.
+        servers: the number of servers.
+        unreliable: whether the network is unreliable once all servers are connected.
+        max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
+        settings: the Raft settings.
+        session_limits: the limits of the session tables; production's by default.
     """
 
     def __init__(
@@ -179,7 +179,7 @@ class KvCluster:
 
         Args:
             names: as `new_ends` has returned them, one for each server.
-            servers: which to reach.
+            servers: the servers to reach.
         """
         for server in servers:
             self._network.enable(names[server], True)
@@ -214,12 +214,12 @@ class KvTest:
     """A key/value test: a cluster, its clients and their history.
 
     Args:
-        world: of the test.
-        servers: how many.
-        unreliable: whether the network is.
-        max_raft_state: of each server, in bytes; `NEVER` for no snapshots.
+        world: the world of the test.
+        servers: the number of servers.
+        unreliable: whether the network is unreliable.
+        max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
         plain: whether to use plain Redis clients, and servers that forward their commands.
-        session_limits: of the servers' session tables; those of production by default.
+        session_limits: the limits of the session tables; production's by default.
     """
 
     def __init__(
@@ -266,7 +266,7 @@ class KvTest:
         """Makes a clerk whose operations are neither counted nor recorded.
 
         Args:
-            servers: that the clerk reaches; all by default.
+            servers: the servers that the clerk reaches; all by default.
         """
         return self.new_clerk_and_ends(servers)[0]
 
@@ -288,7 +288,7 @@ class KvTest:
         """Makes a client whose operations are recorded.
 
         Args:
-            servers: that the client reaches; all by default.
+            servers: the servers that the client reaches; all by default.
         """
         if not self._is_plain:
             return self.recorded(self.new_clerk(servers))

@@ -107,7 +107,7 @@ async def sessions(world: LabWorld, *, plain: bool) -> None:
     """`TestSessions3A`: stored replies are freed, old sessions are evicted, and idle ones expire.
 
     Args:
-        world: of the test.
+        world: the world of the test.
         plain: whether to use plain clients, whose writes go through the servers' own sessions.
     """
     test = KvTest(world, 3, plain=plain, session_limits=SESSIONS)
@@ -135,7 +135,7 @@ async def _check_state(test: KvTest, limit: int) -> None:
 
 
 async def _cut_off_leader(test: KvTest) -> tuple[list[int], int]:
-    """Cuts the leader off while it is due delayed replies; returns a majority, and the leader."""
+    """Cuts the leader off with delayed replies in flight; returns a majority, and the leader."""
     network = test.world.network
     network.long_reordering = True
     await test.world.sleep(DELAYED_REPLIES_MS)

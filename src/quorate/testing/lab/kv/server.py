@@ -77,13 +77,13 @@ class KvServer:
     """A server from its start to its crash.
 
     Args:
-        ends: to each server, itself included, by their numbers from 0.
+        ends: an end to each server, this one included, by server number from 0.
         me: the server's own number.
         persister: its disk.
         tasks: runs the server.
         rng: for election timeouts.
         costs: how much virtual time its turns and writes take.
-        settings: of the node.
+        settings: the settings of the node.
 
     Attributes:
         peers: the service `Raft`.
@@ -234,7 +234,7 @@ def start_kv_server(
     """The course's `StartKVServer`: starts a server with what its persister has.
 
     Args:
-        ends: to each server, itself included, by their numbers from 0.
+        ends: an end to each server, this one included, by server number from 0.
         me: the server's own number.
         persister: its disk.
         max_raft_state: the most bytes of Raft state to save before a snapshot is taken; `NEVER` for
@@ -242,8 +242,8 @@ def start_kv_server(
         tasks: runs the server.
         rng: for election timeouts.
         costs: how much virtual time its turns and writes take.
-        settings: of Raft.
-        session_limits: of the session table; those of production by default.
+        settings: the Raft settings.
+        session_limits: the limits of the session table; production's by default.
     """
     if max_raft_state != NEVER:
         # The node counts only live entries, but the course limits everything that is saved.

@@ -5,7 +5,7 @@ from quorate.testing.lab.kv.generic import check_appends, check_sizes, element
 from quorate.testing.lab.kv.harness import KvTest
 
 MAX_RAFT_STATE = 1_000
-"""Bytes, for all tests with snapshots."""
+"""The limit of the Raft state in all tests with snapshots, in bytes."""
 MAX_SNAPSHOT = 500
 """Bytes, for a table with one key."""
 
@@ -142,9 +142,9 @@ async def speed(world: LabWorld, *, part: str, max_raft_state: int) -> None:
     Its clerk is not recorded, because the course prints 0 operations for this test.
 
     Args:
-        world: of the test.
+        world: the world of the test.
         part: `3A` or `3B`.
-        max_raft_state: of each server, in bytes; `NEVER` for no snapshots.
+        max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
     """
     test = KvTest(world, 3, max_raft_state=max_raft_state)
     test.begin(f"Test: ops complete fast enough ({part})")

@@ -1,6 +1,6 @@
 """Our own tests of part 2C: what must be durable, and when.
 
-The course's persister saves in no time, and its tests crash servers at random moments. So they miss
+The course's persister saves in no time, and its tests crash servers at random times. So they miss
 servers that save too little, or promise something before it is saved. Here each test creates the
 situation for one such bug, if necessary with slow disks, so that a server crashes during a write.
 """
@@ -15,7 +15,7 @@ from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
 from quorate.testing.lab.raft.harness import RaftHarness
 
 VOTE_ROUNDS = 5
-"""In each, the server that must not vote again is asked to vote with a probability of one half."""
+"""In about half of the rounds, the server that must not vote again is asked to vote."""
 CANDIDATE_ROUNDS = 3
 """In about one of a hundred rounds the voter is not asked by both candidates."""
 CANDIDACY_MS = 280

@@ -49,10 +49,10 @@ class RaftHarness:
     """A cluster, and everything that its servers have applied.
 
     Args:
-        world: of the test.
-        servers: how many.
-        settings: of Raft.
-        reliable: whether the network is.
+        world: the world of the test.
+        servers: the number of servers.
+        settings: the Raft settings.
+        reliable: whether the network is reliable.
 
     Attributes:
         rafts: None for a server that has crashed.
@@ -272,7 +272,7 @@ class RaftHarness:
         """Waits until enough servers have applied an index; returns the command.
 
         Args:
-            index: of the log.
+            index: the log index to wait for.
             servers: how many must have applied it.
             start_term: if given, returns `TERM_CHANGED` when a server has a newer term.
         """

@@ -34,7 +34,7 @@ WHOLE_SNAPSHOT = 1 << 30
 _REQUEST_IDS_PER_BOOT = 1 << 40
 
 Command = int | str
-"""What the tests replicate."""
+"""A command that the tests replicate."""
 
 _encode_command = msgspec.msgpack.Encoder().encode
 _decode_command = msgspec.msgpack.Decoder(Command).decode
@@ -79,7 +79,7 @@ def open_store(
     """Opens the store on a persister; an empty one gets the identity of a member of a new cluster.
 
     Args:
-        persister: of the server.
+        persister: the disk of the server.
         me: the server's number, from 0.
         servers: how many there are.
         segment_size: bytes of each new segment of the log.
@@ -101,10 +101,10 @@ class RaftServer:
 
     Args:
         tasks: runs the server.
-        ends: to each server, itself included, by their numbers from 0.
+        ends: an end to each server, this one included, by server number from 0.
         me: the server's own number.
         persister: its disk.
-        settings: of Raft, without no-ops.
+        settings: the Raft settings, without no-ops.
         rng: for election timeouts.
         costs: how much virtual time a write takes.
 

@@ -1,4 +1,4 @@
-"""What clients were told of one collection, and whether that fits together.
+"""The calls on one collection, and the check that their replies are consistent.
 
 Members are numbers, and each is added once. A call without a reply may take effect at any later
 time, or never.
@@ -22,7 +22,7 @@ class CollectionCall(msgspec.Struct):
     Attributes:
         action: a read returns all members.
         begun: when it was sent.
-        members: that it names; for a pop or a read, those of its reply.
+        members: the members that it names; for a pop or a read, the members in its reply.
         count: the most members that a pop takes.
         ended: when it was acknowledged.
         is_refused: whether it is known to have no effect.

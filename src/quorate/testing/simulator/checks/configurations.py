@@ -25,7 +25,7 @@ class CommittedConfigurations:
 
     @property
     def latest_index(self) -> int:
-        """The index of the latest one's entry."""
+        """The index of the entry with the latest configuration."""
         return self._known[-1][0]
 
     @property
@@ -34,14 +34,14 @@ class CommittedConfigurations:
         return len(self._known) - 1
 
     def at(self, index: int) -> Configuration:
-        """Returns the one in force as of a committed entry."""
+        """Returns the configuration in force as of a committed entry."""
         return next(known for at, known in reversed(self._known) if at <= index)
 
     def add(self, index: int, configuration: Configuration) -> None:
-        """Adds the next one that is committed, with the index of its entry.
+        """Adds the next committed configuration, with the index of its entry.
 
         Raises:
-            InvariantError: it must not follow the one before.
+            InvariantError: it is no valid successor of the previous configuration.
         """
         before = self.latest
         changed = set(before.voter_ids) ^ set(configuration.voter_ids)

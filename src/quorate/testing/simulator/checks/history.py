@@ -1,9 +1,10 @@
 """The calls of all clients with their outcomes, and the check that they are linearizable.
 
 All writes append an element that is unique in the whole run: `writer:n;` is the n-th of a writer.
-So the final value of a key tells which appends took effect, how often and in which order: each
-append has a place in it, and each read saw it up to a place. A history is linearizable if and only
-if these places never contradict the times at which the calls began and ended.
+So the final value of a key shows which appends took effect, how often and in which order: each
+append has a position in the value, and each read saw the value up to a position. A history is
+linearizable if and only if these positions never contradict the times at which the calls began and
+ended.
 """
 
 from collections.abc import Sequence
@@ -19,8 +20,8 @@ class Writer(msgspec.Struct, frozen=True):
     Attributes:
         name: unique among the writers.
         is_ordered: its operations take effect in the order in which it began them.
-        settles: if one of its appends has ended as unknown, a later read of its own shows for good
-            whether that append took effect (`OutcomeUnknownError`).
+        settles: if one of its appends has ended as unknown, a later read of its own shows
+            conclusively whether that append took effect (`OutcomeUnknownError`).
     """
 
     name: bytes
@@ -162,7 +163,7 @@ class _Place(msgspec.Struct, frozen=True):
 
 
 _Places = dict[int, _Place]
-"""By position among the key's operations; only of those that took effect."""
+"""The places of the operations that took effect, by their index among the key's operations."""
 
 
 def _check_contents(key: bytes, value: bytes, appends: list[RecordedAppend]) -> None:
@@ -285,7 +286,7 @@ def _check_program_order(
 def _check_settled(
     key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
 ) -> None:
-    """Checks that an unknown append which the writer's own later read did not show never came."""
+    """Checks that an unknown append never took effect if its writer's later read missed it."""
     unknown: dict[Writer, list[int]] = {}
     for position, place in places.items():
         operation = operations[position]

@@ -30,9 +30,9 @@ class _Committed(msgspec.Struct, frozen=True):
     """A committed entry.
 
     Attributes:
-        term: of the entry.
+        term: the term of the entry.
         time_ms: its cluster time.
-        checksum: of its data and its members.
+        checksum: covers its data and its members.
         known_in: the term of the first server that knew that it was committed.
     """
 
@@ -42,7 +42,7 @@ class _Committed(msgspec.Struct, frozen=True):
     known_in: int
 
 
-class _Seen(NamedTuple):
+class _CheckedState(NamedTuple):
     """The state of a running server when it was last checked."""
 
     node: Node
@@ -57,7 +57,7 @@ class _Seen(NamedTuple):
 
 
 def _check_no_difference(name: NodeId, node: Node) -> None:
-    """The nodes compare their replicas too. Whether its alarm is true or false, it is a fault."""
+    """Fails if a node's own comparison of replicas raises an alarm; a false one is a bug too."""
     if difference := node.comparer.verdict or node.comparer.undecided:
         raise InvariantError(
             f"nodes have different states as of entry {difference.index}: node {name} reports that "
@@ -72,7 +72,7 @@ class Invariants:
         servers: the servers that run; more may be added to the list.
 
     Attributes:
-        configurations: those that were committed.
+        configurations: the committed configurations.
     """
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:
@@ -82,7 +82,7 @@ class Invariants:
         self._leader_of_term: dict[int, tuple[NodeId, str]] = {}
         self._committed: list[_Committed] = []
         self._entries: dict[tuple[int, int], tuple[int, int | None]] = {}
-        self._seen: dict[NodeId, _Seen] = {}
+        self._seen: dict[NodeId, _CheckedState] = {}
         self._snapshots: dict[NodeId, SnapshotMetadata] = {}
         self._states: dict[int, tuple[NodeId, bytes]] = {}
 
@@ -136,7 +136,7 @@ class Invariants:
         assert node is not None
         raft, seen = node.raft, self._seen.get(server.id)
         is_leader = raft.is_leader
-        now = _Seen(
+        now = _CheckedState(
             node,
             raft.current_term,
             raft.commit_index,
@@ -150,7 +150,7 @@ class Invariants:
         if now == seen:
             return
         if seen is None or seen.node is not node:
-            seen = _Seen(node, 0, 0, 0, LogStart(0, 0), False, 0, 0, 0)
+            seen = _CheckedState(node, 0, 0, 0, LogStart(0, 0), False, 0, 0, 0)
         if (
             now.term < seen.term
             or now.commit_index < seen.commit_index
@@ -174,8 +174,7 @@ class Invariants:
             self._check_log(server.id, raft)
         is_sampled = now.last_applied != seen.last_applied and now.last_applied % _SAMPLED == 0
         if is_sampled and not node.state.is_entry_open:
-            state = node.state
-            self.check_state(server.id, AppliedState(state.last_applied, state.digest()))
+            self.check_state(server.id, AppliedState.of(node))
         if now.log_start != seen.log_start:
             self._check_committed_end(server.id, "log begins after", now.log_start)
         self._seen[server.id] = now
@@ -280,7 +279,7 @@ class Invariants:
                 f"{raft.commit_index} of term {term} by counting"
             )
 
-    def _check_change(self, node: NodeId, raft: ServerState, seen: _Seen) -> None:
+    def _check_change(self, node: NodeId, raft: ServerState, seen: _CheckedState) -> None:
         # One change at a time (dissertation §4.1), and none before the leader has committed an
         # entry of its term (Ongaro 2015, "bug in single-server membership changes"). Checked here,
         # because a violation rarely does harm.

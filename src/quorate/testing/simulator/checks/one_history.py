@@ -1,4 +1,4 @@
-"""The invariant of a founding: one identity has one history, and a second one needs a reason.
+"""The invariant of a founding: one identity has one history, and a second history needs lost disks.
 
 A cluster may be founded a second time only if disks were lost: with `--rejoin` on all servers, at
 least half of them. Even then the two histories never mix.

@@ -1,11 +1,11 @@
-"""The date by which keys expire in a simulated cluster, and the checks that it is right.
+"""The Unix time by which keys expire in a simulated cluster, and the checks that it is right.
 
-A key is gone from the first entry on that is dated at or after its deadline. So the dates that
-servers have applied tell exactly which keys a read may show. The date itself has to be right after
-each election, because the servers keep the time, and after an outage, because their clocks agree.
-If some clocks lie, an outage can make the date fall behind. Nothing can bring it ahead.
+A key expires with the first entry whose Unix time is at or after its deadline. So the applied
+entries determine exactly which keys a read may show. The cluster's Unix time has to be right after
+each election, because the nodes keep the time, and after an outage, because their clocks agree. If
+some clocks are wrong, an outage can make it fall behind. Nothing can move it ahead.
 
-All that holds for the stored date (`replica.calendar`), which a correction must not move.
+These rules apply to the stored Unix time (`replica.calendar`), which a correction must not move.
 """
 
 from collections.abc import Sequence
@@ -35,11 +35,11 @@ _KEEPS_TIME_US = 5_000_000
 
 
 class TimeSample(msgspec.Struct, frozen=True):
-    """What is known of the date at one point in time.
+    """The cluster's Unix time, as far as it is known at one point in time.
 
     Attributes:
-        applied_ms: the latest date of an entry that a server has applied.
-        present_ms: the date by the clock of the leader; 0 if there is none that may append entries.
+        applied_ms: the Unix time of the latest entry that a node has applied.
+        present_ms: the Unix time by the leader's clock; 0 if no leader can append entries.
     """
 
     applied_ms: int
@@ -47,14 +47,14 @@ class TimeSample(msgspec.Struct, frozen=True):
 
 
 class UnixTimeCheck:
-    """Watches the date.
+    """Checks the cluster's Unix time after each event.
 
     Args:
         scheduler: virtual time.
         servers: the servers that run; more may be added to the list.
 
     Attributes:
-        spread_ms: how far the clocks of servers may be wrong that do not lie.
+        spread_ms: the largest error of a wall clock that does not lie.
         liars: how many clocks lie.
     """
 
@@ -81,16 +81,16 @@ class UnixTimeCheck:
 
     @property
     def now(self) -> TimeSample:
-        """What is known of the present date."""
+        """A sample of the cluster's present Unix time."""
         return TimeSample(self._applied_ms, 0 if self._is_held_up else self._present_ms)
 
     @property
     def _present_ms(self) -> int:
-        """The date by the clock of the leader; 0 if there is none."""
+        """The Unix time by the leader's clock; 0 if there is no leader."""
         leader = self._leader
         if leader is None or leader.node is None or not leader.node.raft.is_leader:
             return 0
-        return _date_by(leader, leader.node)
+        return _unix_time_by(leader, leader.node)
 
     @property
     def _is_held_up(self) -> bool:
@@ -103,7 +103,7 @@ class UnixTimeCheck:
         )
 
     def after_event(self) -> None:
-        """Checks what has become of the date.
+        """Checks the Unix time of newly applied entries and of a new leader.
 
         Raises:
             InvariantError: it is wrong.
@@ -142,7 +142,7 @@ class UnixTimeCheck:
         ]
 
     def _applied(self, node: Node) -> None:
-        self._last_applied, self._applied_ms = node.state.last_applied, _applied_date(node)
+        self._last_applied, self._applied_ms = node.state.last_applied, _applied_unix_time(node)
         ahead_ms = self._applied_ms - self._true_ms
         if ahead_ms > self.spread_ms + _INACCURACY_MS:
             raise InvariantError(f"the date of entry {self._last_applied} is {ahead_ms} ms ahead")
@@ -159,7 +159,7 @@ class UnixTimeCheck:
         self._leader, self._term, self._is_checked = server, node.raft.current_term, False
 
     def _check_leader(self, server: SimulatedServer, node: Node) -> None:
-        behind_ms = self._true_ms - _date_by(server, node)
+        behind_ms = self._true_ms - _unix_time_by(server, node)
         allowed_ms = self.spread_ms + _INACCURACY_MS
         if self.liars:
             allowed_ms += self._behind_ms
@@ -171,10 +171,10 @@ class UnixTimeCheck:
         self._behind_ms, self._time_was_kept = max(0, behind_ms), True
 
     def check_end(self) -> None:
-        """Checks the date when all servers have been in touch for a while.
+        """Checks the Unix time when all servers have been in touch for a while.
 
         Raises:
-            InvariantError: there was an outage, most clocks agree, and yet the date is wrong.
+            InvariantError: there was an outage, most clocks agree, and yet the time is wrong.
         """
         behind_ms = self._true_ms - self._present_ms
         are_right = self.liars <= (len(self._servers) - 1) // 2
@@ -198,7 +198,7 @@ class UnixTimeCheck:
             key: names the key in the error.
             ttl_ms: its time to live.
             written: the samples from when the write of the key began and ended.
-            is_there: the answer.
+            is_there: whether the read found the key.
             begun: the sample from when the read began.
 
         Raises:
@@ -214,7 +214,7 @@ class UnixTimeCheck:
         if late_ms < 0 and begun.present_ms > latest_ms + _APPENDED_WITHIN_MS:
             nodes = [server.node for server in self._servers if server.node is not None]
             # An entry that has the deadline may be on its way to a majority for longer.
-            if max(map(_last_date, nodes)) < earliest_ms:
+            if max(map(_last_unix_time, nodes)) < earliest_ms:
                 late_ms = begun.present_ms - latest_ms
         if late_ms >= 0:
             raise HistoryError(f"{key!r} was there {late_ms} ms after its time")
@@ -246,21 +246,21 @@ def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
 
 
 def _offset_ms(node: Node) -> int:
-    """Returns what the date is ahead of cluster time."""
+    """Returns how far Unix time is ahead of cluster time."""
     return node.state.calendar.stored_offset_ms
 
 
-def _applied_date(node: Node) -> int:
+def _applied_unix_time(node: Node) -> int:
     return node.state.time_ms + _offset_ms(node)
 
 
-def _date_by(server: SimulatedServer, leader: Node) -> int:
+def _unix_time_by(server: SimulatedServer, leader: Node) -> int:
     return leader.raft.time_ms(server.clock.now) + _offset_ms(leader)
 
 
-def _last_date(node: Node) -> int:
-    """Returns the date of the last entry of a server's log, committed or not."""
+def _last_unix_time(node: Node) -> int:
+    """Returns the Unix time of the last entry in a node's log, committed or not."""
     raft = node.raft
     if raft.last_index == raft.log_start.index:
-        return _applied_date(node)
+        return _applied_unix_time(node)
     return raft.entry_at(raft.last_index).time_ms + _offset_ms(node)

@@ -1,7 +1,8 @@
-"""What the users of a simulated run may have been at each time, and what clients may be told.
+"""The possible states of each user over time, and the replies that these states allow.
 
-It knows only what the administrator sent and heard, and shares no code with the product. Nothing
-may be executed that was forbidden throughout its call, nor refused that was allowed throughout.
+The check knows only the administrator's commands and their replies, and shares no code with the
+product. Nothing may be executed that was forbidden throughout its call, nor refused that was
+allowed throughout.
 """
 
 from collections import Counter, defaultdict
@@ -22,11 +23,11 @@ class UserVersion:
     """One state of a user.
 
     Attributes:
-        passwords: with which it can log in; None for any.
+        passwords: the valid passwords; None if any is valid.
         rights: None if there is no such user.
-        sent_at: it was not in force before.
+        sent_at: the earliest time at which it can have been in force.
         acknowledged_at: it had come into force by then; None if that is not known.
-        replaced_at: it was not in force afterwards; None if it may still be.
+        replaced_at: the latest time at which it can have been in force; None if it may still be.
     """
 
     passwords: tuple[str, ...] | None = ()
@@ -44,7 +45,7 @@ class UserConnection:
     """One connection of a user.
 
     Attributes:
-        name: of the user.
+        name: the name of the user.
         password: empty if the client does not log in.
         begun: when it connected.
         knows_users: whether its node knew by then that the cluster has the level of users. Another
@@ -63,7 +64,7 @@ class UserHistory:
     """Judges each reply when it arrives; its checks raise `HistoryError`.
 
     Attributes:
-        counts: of changes and of judged replies, by name.
+        counts: the numbers of changes and of judged replies, by name.
     """
 
     def __init__(self) -> None:
@@ -134,7 +135,7 @@ class UserHistory:
         return not all(each.accepts(visit.password) for each in versions)
 
     def note_append(self, element: str, code: str) -> None:
-        """Notes what a client was told of a write."""
+        """Records the outcome that a client got for a write."""
         if code != "UNKNOWN":
             self._is_executed[element] = code in {"OK", "EXECUTED"}
 

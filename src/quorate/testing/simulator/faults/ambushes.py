@@ -1,6 +1,6 @@
-"""Faults that wait for their moment: a server starts to lead, commits, or works on a snapshot.
+"""Faults that wait for a trigger: a server starts to lead, commits, or works on a snapshot.
 
-Some bugs need a fault at exactly such a moment, which is too short to be hit by chance.
+Some bugs need a fault in exactly such a window, which is too short to be hit by chance.
 """
 
 import random
@@ -24,10 +24,10 @@ class LeaderAmbush:
     Then several logs end in different terms: the situation of Figure 8 of the Raft paper.
 
     Args:
-        servers: all of them.
+        servers: the servers that can be hit.
         hits: how many leaders are hit.
         inject: injects the fault.
-        rng: chooses between the two moments.
+        rng: chooses between the two triggers.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class LeaderAmbush:
         return not self._hits_left and self._watched is None
 
     def check(self) -> None:
-        """Hits a server if its moment has come; called after each event."""
+        """Injects the fault if the trigger has occurred; called after each event."""
         if self._watched is not None:
             self._check_commit(*self._watched)
         if not self._hits_left:
@@ -80,7 +80,7 @@ class SnapshotAmbush:
 
     Args:
         scheduler: virtual time.
-        servers: all of them.
+        servers: the servers that can be hit.
         hits: how many times a server is hit.
         inject: injects the fault.
         rng: chooses the servers and the pauses between the hits.
@@ -108,7 +108,7 @@ class SnapshotAmbush:
         return not self._hits_left
 
     def check(self) -> None:
-        """Hits a server if its moment has come; called after each event."""
+        """Injects the fault if the trigger has occurred; called after each event."""
         if self._scheduler.now < self._paused_until or not self._hits_left:
             return
         busy = [server for server in self._servers if server.works_on_snapshots]

@@ -7,7 +7,7 @@ def damage_snapshot(server: SimulatedServer, *, restarts: bool) -> bool:
     """Changes a byte of a server's snapshot.
 
     Args:
-        server: the one to damage.
+        server: the server to damage.
         restarts: the server is killed, so that it notices the damage when it starts; otherwise
             it notices it when it sends the snapshot.
 

@@ -1,6 +1,6 @@
 """Every kind of fault in a simulated run: what it does, to which servers, and for how long.
 
-`faults` decides when faults happen, and of which kinds.
+`schedule` decides when faults happen, and of which kinds.
 """
 
 import random
@@ -16,7 +16,7 @@ from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.clients import LARGEST_VALUE_BYTES, Client
 
 Notify = Callable[[str, Sequence[NodeId], int | None], None]
-"""Is told what happens, to which servers, and until when if it lasts."""
+"""Receives the name of an event, the servers that it affects, and its end if it has a duration."""
 
 
 def ignore(_event: str, _nodes: Sequence[NodeId], _until: int | None) -> None:
@@ -32,18 +32,18 @@ class FaultKinds:
         scheduler: virtual time.
         network: its links are cut and slowed down.
         servers: the servers that run; more may be added to the list.
-        clients: lose their connections.
+        clients: the clients whose connections can be broken.
         can_spare: whether the cluster can do without the data of a server.
-        election_timeout_us: of the servers.
+        election_timeout_us: the election timeout of the nodes.
         longest_outage_us: the longest usual duration of a fault.
         outage_us: the duration of `end_all_leadership`.
-        seed: determines targets and durations, for each kind from a generator of its own. So more
-            or fewer faults of one kind change nothing of the others.
-        notify: is told of each fault.
+        seed: determines targets and durations, for each kind from a generator of its own. So the
+            number of faults of one kind does not affect the other kinds.
+        notify: called for each fault.
 
     Attributes:
-        ambushes: those that still wait for their moment; to be checked after each event.
-        dark_until: no server may start before this virtual time, for want of power.
+        ambushes: the ambushes that still wait for their trigger; check them after each event.
+        dark_until: the virtual time at which power returns; no server may start earlier.
     """
 
     def __init__(
@@ -140,14 +140,14 @@ class FaultKinds:
         return True
 
     def lose_power_within_a_step(self) -> bool:
-        """Takes the power at one of the next operations of a disk."""
+        """Cuts the power at one of the next operations of a disk."""
         server = self._draw_server()
         self._report("power goes soon", server)
         server.disk.files.stop_after(self._rng.randrange(6))
         return server.is_up
 
     def lose_power_between_write_and_sync(self) -> bool:
-        """Takes the power when a write is not synced yet, so that it may be torn."""
+        """Cuts the power when a write is not synced yet, so that it may be torn."""
         server = self._draw_server()
         self._report("power goes at a sync", server)
         server.disk.files.stop_at_sync(sectors=self._rng.randrange(4))
@@ -262,7 +262,7 @@ class FaultKinds:
             server.start()
 
     def break_link(self) -> bool:
-        """Ends the connections between two servers, and lets them make none for a while."""
+        """Ends the connections between two servers, and blocks new ones for a while."""
         one, other = self._draw_server(), self._rng.choice(self._servers)
         if one is other:
             return False

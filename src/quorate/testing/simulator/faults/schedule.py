@@ -28,7 +28,7 @@ _DELAY_US = 20_000
 """The delay of messages to and from slow servers in `disable`. One of them may stay the leader:
 with a longer delay, and one entry in each message, it would commit next to nothing."""
 _OPERATIONS_OF_A_START = 16
-"""About as many operations of a start change the disk."""
+"""The approximate number of operations that change the disk during a start."""
 
 _USUAL = (
     FaultKinds.kill,
@@ -70,7 +70,8 @@ _LINES_TIMES = 12
 _OUTAGE = FaultKinds.end_all_leadership
 """Happens once in some runs with an upgrade."""
 _OUTAGE_BEGINS = (0.4, 0.8)
-"""After which share of the other time: when keys expire, and early enough to see what follows."""
+"""When the outage begins, as a share of the time without it: late enough that keys expire, and
+early enough to see what follows."""
 
 KINDS = tuple(
     name_of(kind) for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, _OUTAGE)
@@ -85,13 +86,13 @@ class Faults:
         scheduler: virtual time.
         network: its links are cut and slowed down.
         servers: the servers that run; more may be added to the list.
-        clients: lose their connections.
+        clients: the clients whose connections can be broken.
         can_spare: whether the cluster can do without the data of a server.
         loses_disks: whether disks are lost and logs damaged.
-        election_timeout_us: of the servers; faults last about as long as elections.
+        election_timeout_us: the election timeout of the nodes; faults last about as long.
         options: determine how often faults happen, and which kinds are left out.
         rng: decides everything else.
-        notify: is told of each fault.
+        notify: called for each fault.
 
     Attributes:
         counts: how often each kind has happened.
@@ -194,7 +195,7 @@ class Faults:
         """Makes some servers useless until `heal` is called.
 
         Args:
-            servers: which ones.
+            servers: the servers to disable.
             how: `dead`, `cut off`, or `slow`: their disks stall and their links are slow.
         """
         ids = {server.id for server in servers}

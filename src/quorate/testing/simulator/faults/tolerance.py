@@ -12,7 +12,7 @@ class Tolerance:
     """Decides which server may lose its data, in a cluster whose members change.
 
     Args:
-        servers: all that were started.
+        servers: all servers that were started.
         committed: the configurations that were committed.
         operator: changes the members.
     """

@@ -1,9 +1,9 @@
-"""Levels in a simulated run: servers learn a later one in the middle of it, and clocks go wrong.
+"""Feature levels in a simulated run: nodes are upgraded during the run, and clocks go wrong.
 
 Most clusters begin with level 1. Their servers are upgraded one after the other, and the operator
 raises the level as soon as all know it. Other clusters begin with the later level, and some servers
 do not know it yet. When the cluster has its level, the wall clocks of some machines begin to lie.
-In some other runs all clocks are set back together, and the operator corrects the cluster's date.
+In some other runs all clocks are set back together, and the operator corrects the cluster's time.
 """
 
 import random
@@ -13,6 +13,7 @@ from functools import partial
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream
@@ -23,7 +24,7 @@ from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
 _BEGINS_WITH_LATEST = 0.5
 _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
-"""How far the clocks of a cluster are wrong that do not lie. They agree within twice as much."""
+"""The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
 _LIE_MS = 10_000
 """Clocks that lie are wrong by a multiple of this, each by another one."""
 _SET_BACK_MS = (0, 3_600_000, 365 * 86_400_000)
@@ -33,15 +34,15 @@ class Upgrade:
     """Upgrades the servers of a cluster, raises its level, and lets clocks lie.
 
     Args:
-        servers: all that may ever run.
-        running: those that run; more may be added to the list.
+        servers: all servers that may ever run.
+        running: the servers that run; more may be added to the list.
         dial: connects to a server.
         scheduler: virtual time.
-        unix_time: is told how wrong the clocks are.
-        rng: draws everything.
+        unix_time: the check that has to know how wrong the clocks are.
+        rng: makes all random choices.
         until: when all servers are upgraded, in virtual microseconds.
-        may_lie: whether clocks may lie. It takes members that never change: a single one would
-            believe its own clock.
+        may_lie: whether clocks may lie. This needs fixed members: a node that is left alone would
+            trust its own clock.
     """
 
     def __init__(
@@ -79,15 +80,15 @@ class Upgrade:
         if may_lie and not liars and not spread_ms:
             self._set_back_ms = rng.choice(_SET_BACK_MS)
         self._order: tuple[str | int, ...] = ("QUORATE.LEVEL", "RAISE")
-        scheduler.after(_PAUSE_US, self._go_on)
+        scheduler.after(_PAUSE_US, self._raise_level)
 
     @property
     def is_complete(self) -> bool:
-        """Whether the level is raised, and the date corrected if the clocks were set back."""
+        """Whether the level is raised, and the Unix time corrected if the clocks were set back."""
         return self._is_raised and (not self._set_back_ms or self._correction_ms() == 0)
 
     def _correction_ms(self) -> int | None:
-        """Returns by how much the date has to change; None without a leader that knows it."""
+        """Returns the correction that the Unix time needs; None without a leader that knows it."""
         for server in self._running:
             dates = None if server.node is None else server.node.level.dates
             if dates is not None and (date_ms := dates.date_as_leader(server.clock.now)):
@@ -112,14 +113,14 @@ class Upgrade:
             server.kill(power=False)
             server.start()
 
-    def _go_on(self) -> None:
+    def _raise_level(self) -> None:
         """Asks one server after the other to raise the level, until that is done."""
         if not self._is_raised:
             self._send_order()
-            self._scheduler.after(_PAUSE_US, self._go_on)
+            self._scheduler.after(_PAUSE_US, self._raise_level)
         elif self._set_back_ms:
             self._set_clocks_back()
-            self._correct_date()
+            self._correct_unix_time()
         else:
             self._let_clocks_lie()
 
@@ -132,24 +133,23 @@ class Upgrade:
                 for other in self._running:
                     server.node.level.dates.read(other.id, other.clock.unix_ms, server.clock.now)
                 server.node.level.dates.compare(server.clock.now)
-        self._unix_time.liars = len(
-            self._running
-        )  # until the correction, outages are not made up for
+        # Until the correction, the cluster cannot make up for the time of an outage.
+        self._unix_time.liars = len(self._running)
 
-    def _correct_date(self) -> None:
-        """Repeats the order all through the run, so that it also comes late and twice."""
+    def _correct_unix_time(self) -> None:
+        """Repeats the correction throughout the run, so that it also arrives late and twice."""
         if by_ms := self._correction_ms():
             self._order = ("QUORATE.DATE", "CORRECT", by_ms)
         if by_ms or self._stream is not None or not self._is_finished:
             self._send_order()
-        self._scheduler.after(_PAUSE_US, self._correct_date)
+        self._scheduler.after(_PAUSE_US, self._correct_unix_time)
 
     def _send_order(self) -> None:
         if self._stream is not None:
             self._stream.close()
         else:
             self._parser = ReplyParser(ReplyLimits())
-            self._stream = self._dial(f"server:{self._rng.choice(self._running).id}", self)
+            self._stream = self._dial(address_of(self._rng.choice(self._running).id), self)
 
     def _let_clocks_lie(self) -> None:
         errors = self._rng.sample([*range(-1_000, 0), *range(1, 1_000)], len(self._liars))

@@ -33,12 +33,12 @@ class CheckedDriver(MemoryDriver):
     Args:
         node: the node.
         store: its open store.
-        clock: of its server.
+        clock: the clock of its server.
         transmit: sends a message to another server.
         record: what the disk must hold.
         happened: counts events by name.
         may_send_damaged: whether the snapshot of an index that a server sends may be damaged.
-        states: gets the states of which a snapshot is begun, and those that are restored.
+        states: collects each state whose snapshot begins, and each restored state.
     """
 
     def __init__(

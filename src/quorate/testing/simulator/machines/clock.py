@@ -1,8 +1,8 @@
 """A server's clock: it starts anywhere, runs too fast or too slow, jumps ahead or stands still.
 
-It never goes back, for it stands for a monotonic clock (that of Linux stands still while the
-machine is suspended). Clocks that disagree show whether safety depends on them: a leader with a
-slow clock still believes that it leads long after the others have elected another.
+It never goes back, because it models a monotonic clock (Linux's stands still while the machine is
+suspended). Clocks that disagree show whether safety depends on them: a leader with a slow clock
+still believes that it leads long after the others have elected another.
 """
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
@@ -56,7 +56,7 @@ class ServerClock:
         self._local_base += duration_us
 
     def stop_for(self, duration_us: int) -> None:
-        """Stands still for a while and goes on from there."""
+        """Stops the clock for a while; it then continues from the time at which it stopped."""
         self._local_base = self.now
         self._virtual_base = max(self._virtual_base, self._scheduler.now + duration_us)
 

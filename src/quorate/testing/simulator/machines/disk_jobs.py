@@ -90,7 +90,7 @@ class Restore:
     """Restores a state: opens its snapshot, and then reads one section each time that it runs.
 
     Args:
-        snapshot: the one to restore.
+        snapshot: the snapshot to restore.
         jobs: the queue, to which this job adds itself again until the last section is read.
 
     Attributes:
@@ -124,12 +124,12 @@ class BackUp:
     def __init__(self, job: BackupJob, backups: BackupJobs, *, date_s: int) -> None:
         self._job = job
         self._backups = backups
-        self._date_s = date_s
+        self._unix_s = date_s
         self._result: BackupResult = BackupFailed(job.number)
 
     def run(self, _files: Snapshots) -> None:
         with suppress(CorruptionError):
-            self._result = self._backups.do(self._job, date_s=self._date_s)
+            self._result = self._backups.do(self._job, date_s=self._unix_s)
 
     def report(self, node: Node, _now: int) -> None:
         node.gateway.backup_job_done(self._result)

@@ -50,13 +50,13 @@ class MemoryDriver:
     Args:
         node: the node.
         store: its open store.
-        clock: of its server.
+        clock: the clock of its server.
         transmit: sends a message to another server.
 
     Attributes:
-        sockets: of the clients, by the id of their connection.
-        write: to the log, until it is durable.
-        jobs: on snapshots and backups, in order.
+        sockets: the clients' sockets, by connection id.
+        write: the log write that is not durable yet, if any.
+        jobs: the queue of jobs on snapshots and backups.
         alarm: when `wake` has to be called, by the server's clock; 0 for never.
     """
 
@@ -83,7 +83,7 @@ class MemoryDriver:
         return connection
 
     def close_connection(self, connection: int) -> None:
-        """Frees what belongs to a connection that has ended."""
+        """Frees the state of a connection that has ended."""
         self.sockets.pop(connection, None)
         self.node.gateway.close_connection(connection, self._clock.now)
 

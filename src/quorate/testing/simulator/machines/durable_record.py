@@ -81,7 +81,7 @@ class _DurableLog:
         return dropped
 
     def joined_with(self, snapshot: SnapshotMetadata | None) -> "_DurableLog":
-        """Returns what a restart makes of this log and a snapshot beside it (Raft §7)."""
+        """Returns the log that a restart builds from this log and a snapshot (Raft §7)."""
         if snapshot is None or self.term_at(snapshot.index) == snapshot.term:
             return self
         log = self.copy()
@@ -166,7 +166,7 @@ class DurableRecord:
         self._unfinished = None
 
     def snapshot_stored(self, newest: SnapshotMetadata | None) -> None:
-        """Checks which snapshot the storage code takes for the newest durable one."""
+        """Checks which snapshot the storage code considers the newest durable one."""
         if newest == self.snapshot:
             if newest == self._unfinished:
                 self._has_unnoticed_damage = False  # it was taken again
@@ -182,7 +182,7 @@ class DurableRecord:
             self._has_unnoticed_damage = False
 
     def snapshot_damaged(self, *, is_noticed: bool) -> None:
-        """Records that the newest snapshot is damaged; if noticed, the server goes by its log."""
+        """Records that the newest snapshot is damaged; if noticed, the server relies on its log."""
         if is_noticed:
             self._damaged, self.snapshot, self._unfinished = self.snapshot, None, None
         self._has_unnoticed_damage = not is_noticed
@@ -195,7 +195,7 @@ class DurableRecord:
             then on it is durable.
 
         Raises:
-            InvariantError: it found something else than was written, or less than was synced.
+            InvariantError: it found something other than what was written, or less than was synced.
         """
         self._offers.clear()
         if self._has_unnoticed_damage:
@@ -264,7 +264,7 @@ class DurableRecord:
                 self._check_snapshot(snapshot)
             case AppendEntriesAnswer(term=term, success=True, match_index=match_index):
                 self._check_term(message, term)
-                # In a later term the entry may have been replaced, and the answer counts no more.
+                # In a later term the entry may have been replaced, and the answer no longer counts.
                 if match_index and term == raft.current_term:
                     self._check_entry(match_index, raft.term_at(match_index))
             case InstallSnapshotAnswer(id=request_id, term=term, next_offset=next_offset):

@@ -2,7 +2,7 @@
 
 The fault model:
 
-1. Power can fail at any moment (`crash`). Synced bytes survive. Each 512-byte sector written since
+1. Power can fail at any time (`crash`). Synced bytes survive. Each 512-byte sector written since
    the file's last sync keeps its new content or gets its old one back, independently of the others:
    a write may be lost, torn, or applied out of order. A file whose size has changed since then has
    the old size, the new one, or one in between.
@@ -44,8 +44,8 @@ class _Inode:
     def __init__(self) -> None:
         self.data = bytearray()
         self.durable_size = 0
-        # The old content by sector: of those that the next sync covers, and of those that a failed
-        # sync has abandoned.
+        # The old content by sector: `unsynced` for the sectors that the next sync covers,
+        # `abandoned` for the sectors that a failed sync has dropped.
         self.unsynced: dict[int, bytearray] = {}
         self.abandoned: dict[int, bytearray] = {}
 

@@ -40,7 +40,7 @@ class Copy(Protocol):
 
 
 class Watcher(Protocol):
-    """Is told of each copy of each message between servers."""
+    """Observes each copy of each message between servers."""
 
     def sent(
         self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
@@ -62,8 +62,8 @@ class Network:
         scheduler: virtual time.
         rng: decides everything that is random.
         faults: how unreliable the network is at first.
-        trace: notes everything that is sent.
-        watcher: is told of each message.
+        trace: records everything that is sent.
+        watcher: observes each message.
 
     Attributes:
         faults: how unreliable it is now.
@@ -91,7 +91,7 @@ class Network:
         self._slow_lines: dict[Link, SlowLine] = {}
 
     def attach(self, node: NodeId, end: LineEnd) -> None:
-        """Sets the object that is told of the slow lines of a server."""
+        """Registers the listener for the events of a server's slow lines."""
         self._ends[node] = end
 
     def send(
@@ -215,7 +215,7 @@ class Network:
                 line.end_limit()
 
     def connection_lost(self, one: NodeId, other: NodeId) -> None:
-        """Drops what is on a slow line between two servers."""
+        """Drops the data on a slow line between two servers."""
         for link in ((one, other), (other, one)):
             line = self._slow_lines.pop(link, None)
             if line is not None:

@@ -70,13 +70,13 @@ class LinksOwner(Protocol):
         """Lets an event change the node; a turn follows."""
 
 
-class _Link:
+class _SimulatedLink:
     """One connection, opened by one process to another.
 
     Attributes:
         caller: the process that opened it.
         called: the other one.
-        hello: of the caller, as it was sent.
+        hello: the caller's hello, as it was sent.
         is_judged: the called process has received the hello.
         is_over: the link has ended, which its ends may not have noticed yet.
     """
@@ -104,15 +104,15 @@ class SimulatedLinks:
     """The links of one process.
 
     Args:
-        hello: of its server; `to` and `member_since` are filled in.
-        node: of the process.
+        hello: the hello of its server; `to` and `member_since` are filled in.
+        node: the node that the process runs.
         owner: the server.
         store: remembers the data directories of other servers.
         network: carries hellos, refusals and messages.
         draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
         peer: returns the links of another server's present process, if it runs.
         process: the process.
-        schedule_turn: lets a turn of the driver follow.
+        schedule_turn: schedules a turn of the driver.
     """
 
     def __init__(
@@ -133,7 +133,7 @@ class SimulatedLinks:
         self._node = node
         self.network = network
         self._level = 1
-        self._admission = PeerAdmission[_Link](
+        self._admission = PeerAdmission[_SimulatedLink](
             hello, membership, data_ids=store.identity.peer_data_ids, founding=founding
         )
         self._founding = founding
@@ -145,8 +145,8 @@ class SimulatedLinks:
         self._peer = peer
         self._process = process
         self._schedule_turn = schedule_turn
-        self._links: dict[_Link, None] = {}  # all but those whose end was noticed
-        self._attempts: dict[NodeId, _Link] = {}
+        self._links: dict[_SimulatedLink, None] = {}  # each link until this process notices its end
+        self._attempts: dict[NodeId, _SimulatedLink] = {}
         self._timers: dict[NodeId, int] = {}  # the latest timer of each peer to connect to
         self._timers_set = 0
 
@@ -181,7 +181,7 @@ class SimulatedLinks:
             self.network.send(self.me, to, message, lambda _sender, copy: deliver(copy))
 
     def turn_ended(self) -> None:
-        """Applies what has changed: the members' list, the first entry, the level."""
+        """Reports to the admission a change of members or feature level, and the first entry."""
         membership, level = self._node.raft.membership, self._node.level.present
         if membership != self._membership:
             self._membership = membership
@@ -236,11 +236,11 @@ class SimulatedLinks:
     def _announced(self, hello: Hello, node: Node) -> None:
         node.peer_announced(hello, self._owner.clock.unix_ms, self._owner.clock.now)
 
-    def _end_dismissal(self, link: _Link) -> None:
+    def _end_dismissal(self, link: _SimulatedLink) -> None:
         self._admission.dismissal_ended(link, link.caller.me)
         self._carry_out_decisions()
 
-    def _send_refusal(self, link: _Link, refusal: PeerRefusal) -> None:
+    def _send_refusal(self, link: _SimulatedLink, refusal: PeerRefusal) -> None:
         end, data = link.other_end(self), encode_refusal(refusal)
         self.network.carry(self.me, end.me, data, partial(end.refusal_arrived, link, data))
 
@@ -255,7 +255,7 @@ class SimulatedLinks:
         if called is None:
             return
         hello = self._admission.hello_to(peer, date_ms=self._owner.clock.unix_ms)
-        link = self._attempts[peer] = _Link(self, called, hello)
+        link = self._attempts[peer] = _SimulatedLink(self, called, hello)
         self._links[link] = None
         mine = encode_hello(hello)
         self.network.carry(self.me, peer, mine, partial(called.hello_arrived, link, mine))
@@ -281,7 +281,7 @@ class SimulatedLinks:
             if link is not None:
                 link.close()
 
-    def _accept(self, link: _Link) -> None:
+    def _accept(self, link: _SimulatedLink) -> None:
         if link.caller is self:
             del self._attempts[link.called.me]
             return
@@ -291,11 +291,11 @@ class SimulatedLinks:
 
     # ------------------------------------------------------------------ what arrives
 
-    def hello_arrived(self, link: _Link, theirs: bytes) -> None:
+    def hello_arrived(self, link: _SimulatedLink, theirs: bytes) -> None:
         """Handles the hello of the other end."""
         self._do(partial(self._take_hello, link, decode_hello(theirs)))
 
-    def _take_hello(self, link: _Link, theirs: Hello) -> None:
+    def _take_hello(self, link: _SimulatedLink, theirs: Hello) -> None:
         is_caller = link.caller is self
         if is_caller:
             is_awaited = self._attempts.get(link.called.me) is link
@@ -315,11 +315,11 @@ class SimulatedLinks:
         )
         self._carry_out_decisions()
 
-    def refusal_arrived(self, link: _Link, refusal: bytes) -> None:
+    def refusal_arrived(self, link: _SimulatedLink, refusal: bytes) -> None:
         """Handles a refusal of the other end, which may have accepted this server before."""
         self._do(partial(self._take_refusal, link, decode_refusal(refusal)))
 
-    def _take_refusal(self, link: _Link, refusal: PeerRefusal) -> None:
+    def _take_refusal(self, link: _SimulatedLink, refusal: PeerRefusal) -> None:
         if refusal.was_removed:
             self._admission.removal_reported(link)
             self._owner.feed(lambda node: node.removed())
@@ -330,16 +330,16 @@ class SimulatedLinks:
             self._admission.refused_by_data(link.called.me, self._owner.clock.now)
             self._carry_out_decisions()
 
-    def message_arrived(self, link: _Link, message: PeerMessage) -> None:
+    def message_arrived(self, link: _SimulatedLink, message: PeerMessage) -> None:
         """Handles a message from the other end."""
         self._do(partial(self._take_message, link, message))
 
-    def _take_message(self, link: _Link, message: PeerMessage) -> None:
+    def _take_message(self, link: _SimulatedLink, message: PeerMessage) -> None:
         sender = link.caller.me
         if not link.is_over and self._admission.incoming(sender) is link:
             self._owner.received(sender, message)
 
-    def link_lost(self, link: _Link) -> None:
+    def link_lost(self, link: _SimulatedLink) -> None:
         """Handles the end of a link."""
         self._links.pop(link, None)
         peer = link.called.me

@@ -10,7 +10,7 @@ from quorate.testing.simulator.machines.memory_disk import StoppedError
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
 ProcessFailure = StoppedError | StorageError | UnknownLevelError
-"""What ends a process."""
+"""The errors that end a process."""
 
 
 class Process:
@@ -55,7 +55,7 @@ class Process:
         self._scheduler.at(self._paused_until, self._run_waiting)
 
     def end(self) -> None:
-        """Drops all actions, those to come too."""
+        """Drops all waiting and future actions."""
         self.is_over = True
 
     def do(self, action: Callable[[], None]) -> None:

@@ -12,7 +12,7 @@ from quorate.testing.simulator.errors import LivenessError
 from quorate.testing.simulator.machines.time_source import TimeSource, VirtualTime
 
 MAX_AT_ONCE = 100_000
-"""More actions than this at one time are taken for an endless loop."""
+"""More actions than this at one time count as an endless loop."""
 
 
 class Scheduler:
@@ -52,7 +52,7 @@ class Scheduler:
             after_each: called after each action.
 
         Raises:
-            LivenessError: actions go on without an end while time stands still.
+            LivenessError: actions keep running while time stands still.
         """
         while self._queue and self._queue[0][0] <= time:
             self.step()

@@ -67,24 +67,25 @@ class SimulatedServer:
     """One server of a simulated cluster.
 
     Args:
-        member: its id and address.
+        member: the id and address of its node.
         founders: the members that the cluster is started with; none if this server joins later.
         hardware: its clock and its speed.
         scheduler: virtual time.
         network: carries its messages.
         settings: how it behaves.
-        servers: all of the cluster, by id.
+        servers: all servers of the cluster, by id.
         handshakes: servers exchange hellos and refuse each other, as in production. Without them,
             every server talks to every other, and no data ids are known.
 
     Attributes:
         has_acted: whether anything has happened on it since `Invariants` set this to False.
-        disk: its disk, with the record of what that must hold.
-        levels: that it knows from its next start on.
-        patience_us: after which it founds a cluster with a majority; None as with `--rejoin`.
+        disk: its disk, with the record of what the disk must hold.
+        levels: the feature levels that it supports from its next start on.
+        patience_us: how long it waits for all founders before a majority may found the cluster;
+            None waits for ever, as with `--rejoin`.
         clock: its own clock.
         node: the running node; None while the server is down.
-        driver: of that node.
+        driver: the driver of the running node.
         failure: the error by which it has stopped itself; None if it has not.
         why_down: why it is down; empty if it runs, or was never started.
         happened: how often each event has happened, by name.
@@ -166,7 +167,7 @@ class SimulatedServer:
         return self.disk.record.lacks_snapshot
 
     def take_snapshot_states(self) -> list[AppliedState]:
-        """Returns the states of which it has begun a snapshot, or that it has restored."""
+        """Removes and returns each state whose snapshot has begun, and each restored state."""
         states = self._states.copy()
         self._states.clear()
         return states
@@ -199,7 +200,7 @@ class SimulatedServer:
         else:
             for other in self._others:
                 self.node.comparer.announced(other, takes_reports=True)
-            self._tell_peers(up=True)
+            self._notify_peers(up=True)
         timing.schedule_turn()
 
     def _new_process(self) -> Process:
@@ -321,16 +322,16 @@ class SimulatedServer:
         if not self._handshakes:
             for other in self._others:
                 self._network.connection_lost(self.id, other)
-            self._tell_peers(up=False)
+            self._notify_peers(up=False)
 
     @property
     def _others(self) -> list[NodeId]:
         return [node for node in self._servers if node != self.id]
 
-    def _tell_peers(self, *, up: bool) -> None:
+    def _notify_peers(self, *, up: bool) -> None:
         for other in self._others:
-            tell = partial(self._servers[other].link_changed, self.id, up=up)
-            self._scheduler.after(self._network.latency(), tell)
+            report = partial(self._servers[other].link_changed, self.id, up=up)
+            self._scheduler.after(self._network.latency(), report)
 
     def _note_activity(self) -> None:
         self.has_acted = True
@@ -361,7 +362,7 @@ class SimulatedServer:
             self._timing.schedule_alarm()
 
     def lose_disk(self, *, founds_again: bool = False) -> None:
-        """Replaces its disk by an empty one, on which it has to join, or tries to found again."""
+        """Replaces the disk with an empty one. The node then has to join, or founds again."""
         self.kill(power=False)
         self.why_down = "its disk is lost"
         self.founders = self.founders if founds_again else ()
@@ -413,16 +414,16 @@ class SimulatedServer:
         self.feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        def tell(node: Node) -> None:
+        def report(node: Node) -> None:
             node.replica.link_carries(peer, is_carrying=is_carrying, now=self.clock.now)
 
-        self.feed(tell, schedules_turn=False)
+        self.feed(report, schedules_turn=False)
 
     def sign_of_life(self, peer: NodeId) -> None:
-        def tell(node: Node) -> None:
+        def report(node: Node) -> None:
             node.replica.sign_of_life(peer, self.clock.now)
 
-        self.feed(tell, schedules_turn=False)
+        self.feed(report, schedules_turn=False)
 
     def stream_opened(self, stream: ClientStream) -> bool:
         if self.driver is None or self._timing is None:

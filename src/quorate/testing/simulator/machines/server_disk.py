@@ -24,7 +24,7 @@ class ServerDisk:
         founders: the members that the cluster is started with; none if the server joins later.
         scheduler: virtual time.
         rng: decides what is damaged, and how long syncs take.
-        settings: of the server.
+        settings: the settings of the server.
 
     Attributes:
         files: the files on it.
@@ -77,7 +77,7 @@ class ServerDisk:
         return self.record if data_id == self.data_id else self._lost_records.get(data_id)
 
     def replace(self, founders: tuple[Member, ...] = ()) -> None:
-        """Replaces the disk by an empty one; without founders, a server has to join on it."""
+        """Replaces the disk by an empty one; without founders, the node has to join."""
         self._lost_records[self.data_id] = self.record
         self._initialize(founders)
 

@@ -28,10 +28,10 @@ class LineEnd(Protocol):
     """A server, as its slow lines see it."""
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        """Tells that a large message to another server is under way, or has arrived."""
+        """Reports that a large message to another server is under way, or has arrived."""
 
     def sign_of_life(self, peer: NodeId) -> None:
-        """Tells that a piece has arrived from another server, or was acknowledged by it."""
+        """Reports that a piece has arrived from another server, or was acknowledged by it."""
 
 
 class _Pipe:
@@ -85,8 +85,8 @@ class SlowLine:
 
     Args:
         scheduler: virtual time.
-        sender: the id of the sending server, and the object that is told of the line.
-        receiver: these two of the receiving server.
+        sender: the id of the sending server, and its listener for the events of the line.
+        receiver: the id and the listener of the receiving server.
         bytes_per_s: the speed from the sender to the receiver; the way back is fast.
         latency_us: added to each packet.
         is_cut: whether the link to the receiver is cut now.
@@ -138,7 +138,7 @@ class SlowLine:
         self._out.bytes_per_s = _FULL_SPEED
 
     def close(self) -> None:
-        """Ends the connection; what is under way is lost."""
+        """Ends the connection; data in transit is lost."""
         self._out.is_closed = self._back.is_closed = True
         if self._is_carrying:
             self._is_carrying = False

@@ -15,10 +15,10 @@ class StreamServer(Protocol):
         """Accepts a client's connection; returns False if the server is down."""
 
     def stream_data(self, stream: "ClientStream", data: bytes) -> None:
-        """Takes bytes that the client has sent."""
+        """Handles bytes that the client has sent."""
 
     def stream_lost(self, stream: "ClientStream") -> None:
-        """Frees what belongs to a connection that has ended."""
+        """Frees the state of a connection that has ended."""
 
 
 class StreamClient(Protocol):
@@ -28,7 +28,7 @@ class StreamClient(Protocol):
         """Called when the server has accepted the connection."""
 
     def data_received(self, data: bytes) -> None:
-        """Takes bytes that the server has sent."""
+        """Handles bytes that the server has sent."""
 
     def connection_lost(self) -> None:
         """Called when the connection was refused, or has ended."""
@@ -75,7 +75,7 @@ class ClientStream:
         self._arrive(to_server=False, action=self.close)
 
     def close(self) -> None:
-        """Ends the connection; each end is told after a while, and data under way is lost."""
+        """Ends the connection; each end notices after a while, and data under way is lost."""
         if self._is_over:
             return
         self._is_over = True

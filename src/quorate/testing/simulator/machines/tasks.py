@@ -2,7 +2,7 @@
 
 Deterministic: after each scheduled action, the tasks that it made ready run in the order in which
 they became ready, until all of them wait; then the next action runs. An exception in a task that no
-other task awaits at that moment ends the run: `Tasks.run` raises it.
+other task is awaiting ends the run: `Tasks.run` raises it.
 """
 
 from collections import deque
@@ -118,7 +118,7 @@ class Tasks:
     """All tasks of one run.
 
     Args:
-        scheduler: tells the time and wakes tasks that sleep.
+        scheduler: provides the time and wakes tasks that sleep.
 
     Attributes:
         ready: the tasks that run next, in order.

@@ -27,7 +27,7 @@ class Timing(Protocol):
     """Runs the steps of one driver."""
 
     def schedule_turn(self) -> None:
-        """Lets a turn follow, because an event has changed the node."""
+        """Schedules a turn, because an event has changed the node."""
 
     def schedule_alarm(self) -> None:
         """Schedules the driver's alarm, or does so again because the clock has changed."""
@@ -37,9 +37,9 @@ class DrawnTiming:
     """Runs each step after a drawn delay.
 
     Args:
-        driver: has the steps.
-        process: runs them.
-        clock: of the server.
+        driver: provides the steps.
+        process: runs the steps.
+        clock: the clock of the server.
         rng: draws the delays.
         draw_sync_time: draws how long a sync of the disk takes.
         turn_us: the time from an event to its turn.
@@ -151,7 +151,7 @@ class DrawnTiming:
 
 
 class DrawnSlices:
-    """A `SliceTimer` that draws. Each server has a speed of its own.
+    """A `SliceTimer` that ends slices at random. Each server has a speed of its own.
 
     Attributes:
         duration_us: the time from one slice of a paused job to the next.
@@ -169,7 +169,7 @@ class DrawnSlices:
         self._is_over = False
 
     def is_over(self) -> bool:
-        # Ever less often, so that a job with thousands of pause points takes some dozen slices.
+        # The chance shrinks, so that a job with thousands of pause points takes dozens of slices.
         chance = self._chance / (1 + self._ended_in_a_row) ** 2
         self._is_over = self._is_over or self._rng.random() < chance
         return self._is_over

@@ -1,6 +1,6 @@
 """Logs in the simulated clients that know nothing of users, as `default` with its later password.
 
-So they go on without a failed call when the cluster gets that password.
+So no call of theirs fails when the cluster gets that password.
 """
 
 from collections.abc import Callable
@@ -52,7 +52,7 @@ class AdminLogins:
 
 
 class _LoggingIn:
-    """Stands between a stream and its client."""
+    """Sends `AUTH` on a stream, and then hands the stream to its client."""
 
     def __init__(self, address: str, client: StreamClient, dial: Dial) -> None:
         self._client = client

@@ -200,7 +200,7 @@ class _ClerkLink:
         return self._arrived_bytes > before
 
     def close(self) -> None:
-        """Closes the connection, and tells the Clerk nothing more of it."""
+        """Closes the connection, and reports no further events to the Clerk."""
         self._client = None
         self.stream.close()
 
@@ -330,11 +330,11 @@ class LargeValuesClient:
     """A plain connection that sets large values, one at a time.
 
     Snapshots then have several sections, and writes are so long that power can fail in the middle
-    of one. That no value is lost shows when the states of servers are compared.
+    of one. A lost value shows up when the states of the nodes are compared.
 
     Args:
-        servers: their addresses.
-        dial: connects to one.
+        servers: the client addresses of the nodes.
+        dial: connects to a node.
         scheduler: virtual time.
         rng: draws the values and the pauses.
         max_bytes: values are shorter than this.

@@ -16,14 +16,14 @@ from quorate.testing.simulator.workloads.scripted_client import Script
 from quorate.wire.resp_client import ReceivedReply
 
 _DATABASE = 1
-"""Snapshots come to it late, so that its keys change while they are under way."""
+"""Snapshots reach this database late, so its keys change while a snapshot is under way."""
 _PAUSE_US = 80_000
 _LIMIT_PAUSE_US = 500_000
 _RECONNECTS = 0.05
 _TRANSACTIONS = 0.2
 _COUNTS = (1, 1, 2, 3, 8, 40)
 _KEYS_LAST_US = 4_000_000
-"""Then clients turn to new keys: each pop without a reply could hide a loss."""
+"""After this time clients switch to new keys: each pop without a reply could hide a loss."""
 _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "OOM"})
 
 
@@ -61,10 +61,10 @@ class CollectionScripts:
     Args:
         scheduler: virtual time.
         rng: draws the calls.
-        options: of the run.
+        options: the options of the run.
 
     Attributes:
-        counts: of events, by name.
+        counts: how often each event happened, by name.
     """
 
     def __init__(self, scheduler: Scheduler, rng: random.Random, options: RunOptions) -> None:
@@ -163,7 +163,7 @@ class CollectionScripts:
 
     @property
     def memory_in_keys(self) -> int:
-        """After `check`, how many keys take as many objects as the collections."""
+        """The memory of the collections, as an equivalent number of keys; valid after `check`."""
         return sum(20 + 2 * len(key.seen) for key in self._keys.values())
 
 

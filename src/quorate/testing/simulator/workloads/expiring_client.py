@@ -18,7 +18,7 @@ _READ_AGAIN = 0.5
 """The probability that keys are read again."""
 _FEW = (1, 8, 30)
 CROWD = 2_500
-"""More keys than two entries free."""
+"""The size of a crowd: more keys than two log entries can expire."""
 _CROWD_TTLS_MS = (500, 2_000)
 _SCANNED = 400
 """About how many keys of a crowd one command asks for."""
@@ -30,11 +30,11 @@ class ExpiringClient:
     A crowd is read by `SCAN`. Each command may go to another server.
 
     Args:
-        servers: their addresses.
-        dial: connects to one.
+        servers: the client addresses of the nodes.
+        dial: connects to a node.
         scheduler: virtual time.
         unix_time: judges the answers.
-        rng: draws everything.
+        rng: makes all random choices.
         pause_us: the longest pause between two rounds.
         crowds: the share of rounds with a crowd.
 
@@ -119,7 +119,7 @@ class ExpiringClient:
         longest_us = 1_000 * max(self._ttls_ms.values())
         self._after(min(2 * longest_us, _LONGEST_WAIT_US), self._read)
 
-    def _go_on(self) -> None:
+    def _schedule_next(self) -> None:
         if self._rng.random() < _READ_AGAIN and not self._stopped:
             self._read_later()
         else:
@@ -137,16 +137,16 @@ class ExpiringClient:
     def _keys_are_read(self) -> None:
         for key, reply in zip(self._ttls_ms, self._replies, strict=True):
             self._check(key, is_there=reply is not None, begun=self._begun)
-        self._go_on()
+        self._schedule_next()
 
     def _scan(self, cursor: int) -> None:
         self._send(
             [("SCAN", cursor, "COUNT", _SCANNED)],
-            then=self._scan_on,
+            then=self._continue_scan,
             otherwise=lambda: self._scan(cursor),
         )
 
-    def _scan_on(self) -> None:
+    def _continue_scan(self) -> None:
         match self._replies:
             case [[bytes(cursor), list(keys)]]:
                 self._found.update(key for key in keys if isinstance(key, bytes))
@@ -157,7 +157,7 @@ class ExpiringClient:
             return
         for key in self._ttls_ms:
             self._check(key, is_there=key in self._found, begun=self._scan_begun)
-        self._go_on()
+        self._schedule_next()
 
     def _check(self, key: bytes, *, is_there: bool, begun: TimeSample) -> None:
         self.checked += 1

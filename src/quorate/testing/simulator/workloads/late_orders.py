@@ -20,7 +20,7 @@ from quorate.testing.simulator.workloads.late_requests import Command, deliver_l
 from quorate.wire.resp_client import ReceivedReply
 
 _SHARES = (0.0, 0.1, 0.3)
-"""Of the orders that are held back; each run has one of these."""
+"""The share of orders that are held back; each run draws one of these."""
 _MAX_COPIES = 32
 
 
@@ -30,12 +30,12 @@ class _Order(NamedTuple):
 
 
 def state_of(status: NodeStatus) -> tuple[int, int]:
-    """Returns what grows whenever the leader or the members change."""
+    """Returns a value that grows whenever the leader or the members change."""
     return status.term, status.configuration_index
 
 
 class LateOrders:
-    """The orders that are held back. `counts` gets how many were executed or refused."""
+    """The orders that are held back. `counts` records how many were executed or refused."""
 
     def __init__(
         self, *, dial: Dial, scheduler: Scheduler, rng: random.Random, counts: Counter[str]

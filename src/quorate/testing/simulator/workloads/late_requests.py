@@ -13,7 +13,7 @@ _REPLY_TIMEOUT_US = 1_000_000
 
 Command = tuple[str | bytes | int, ...]
 OnEnd = Callable[[list[ReceivedReply]], None]
-"""Takes the replies that have arrived; some or all may be missing."""
+"""Receives the replies that have arrived; some or all may be missing."""
 
 
 def draw_delay_us(rng: random.Random) -> int:

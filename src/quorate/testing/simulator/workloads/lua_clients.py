@@ -1,9 +1,9 @@
 """Simulated clients that run Lua scripts and functions.
 
-Each run counts twice, and between both counts it stores what could differ between nodes, or reaches
-a limit. The states of the nodes are compared anyway. The counts show whether a script took effect
-once and as a whole. Each node has a Lua state of its own, which is new after a restart or a
-restore.
+Each script increments two counters. In between it stores a value that could differ between nodes,
+or reaches a limit. A difference shows up when the states of the nodes are compared, and the
+counters show whether a script took effect once and as a whole. Each node has a Lua state of its
+own, which is new after a restart or a restore.
 """
 
 import random
@@ -18,7 +18,7 @@ from quorate.testing.simulator.workloads.scripted_client import Script
 from quorate.wire.resp_client import ReceivedReply
 
 MEMORY_IN_KEYS = 300
-"""As many keys take as many objects as the scripts, their data, and a Lua state."""
+"""The memory of the scripts, their data and a Lua state, as an equivalent number of keys."""
 
 _PAUSE_US = 120_000
 _RECONNECTS = 0.05
@@ -62,10 +62,10 @@ _USUAL = [name for name in _SOURCES if name != "endless"]
 
 
 class LuaClients:
-    """What the clients of one run send, and what they were told.
+    """Draws the scripts that the clients of one run send, and checks the replies.
 
     Attributes:
-        counts: of events, by name.
+        counts: how often each event happened, by name.
     """
 
     def __init__(self, rng: random.Random) -> None:

@@ -1,4 +1,4 @@
-"""The clients of a random run: which of them work, and the checks of what they were told."""
+"""The clients of a random run: which of them work, and the checks of their replies."""
 
 import random
 import re
@@ -53,7 +53,7 @@ _EXPIRING_PAUSE_US = 300_000
 _TRANSACTING = 3
 _TRANSACTION_PAUSE_US = 60_000
 _CROWDS = (0.0, 0.0, 0.3)
-"""The share of rounds in which thousands of keys expire at once, by frequency."""
+"""The share of rounds in which thousands of keys expire at once; each run draws one."""
 _VISITORS = 4
 _COLLECTORS = 3
 _LUA_CLIENTS = 3
@@ -65,14 +65,14 @@ class ClientMix:
     """Builds the clients that the options of a run ask for.
 
     Args:
-        cluster: which they use.
-        options: of the run.
-        unix_time: the true time, by which keys have to expire.
+        cluster: the cluster that the clients use.
+        options: the options of the run.
+        unix_time: checks that keys expire on time.
         rng: draws the settings of the clients that every run has.
 
     Attributes:
-        clients: by name; none is started yet.
-        history: of the appends and reads.
+        clients: all clients by name; none is started yet.
+        history: the appends and reads of all clients.
         dial: connects a client, with a login if the run has users.
     """
 
@@ -271,7 +271,7 @@ class ClientMix:
         return keys
 
     def check_scripts(self, node: Node) -> None:
-        """Compares a node's final state with what the scripted clients were told."""
+        """Compares a node's final state with the replies that the scripted clients got."""
         if self._users is not None:
             values = [_value(node, key.encode()) for key in GUARDED_KEYS]
             self._users.history.check_values(b"".join(values))

@@ -2,7 +2,7 @@
 
 It asks a server for its status, follows it to the leader, and sends `QUORATE.MEMBER` commands until
 the status shows that its present goal is reached, or until the time for that is over. It starts the
-servers that it adds on empty disks. A member whose disk was lost it removes, and adds again when
+servers that it adds on empty disks. It removes a member whose disk was lost, and adds it again when
 the removal is committed. Some of its orders arrive late (`late_orders`).
 
 It never destroys data that the cluster may need: while the snapshot of a voter is damaged, which a
@@ -20,6 +20,7 @@ from quorate.node.cluster.orders import order_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream
@@ -53,13 +54,13 @@ class Operator:
     """Changes the members, one goal after another.
 
     Args:
-        servers: all that may ever run.
-        running: those that were started; the operator starts others and adds them here.
+        servers: all servers that may ever run.
+        running: the started servers; the operator starts others and adds them here.
         dial: connects to a server.
         scheduler: virtual time.
         rng: draws the goals and the pauses.
         extra_pause_us: see `RunOptions`.
-        notify: is told of each change, with the servers that it concerns.
+        notify: called for each change, with the servers that it concerns.
 
     Attributes:
         counts: how often each command was accepted or refused.
@@ -135,7 +136,7 @@ class Operator:
     def _connect(self) -> None:
         if self._is_done:
             return
-        address = self._leader or _client_address(self._rng.choice(self._running).id)
+        address = self._leader or address_of(self._rng.choice(self._running).id)
         self._leader = ""
         self._connection = _Connection(self, address, self._dial)
         self._scheduler.after(_REPLY_TIMEOUT_US, partial(self._time_out, self._connection))
@@ -170,7 +171,7 @@ class Operator:
         return None if self._late.hold_back(order, status, address) else encode_command(*order)
 
     def replied(self, command: _Command, reply: object) -> None:
-        """Takes the reply to a command."""
+        """Handles the reply to a command."""
         if isinstance(reply, ErrorReply):
             self.counts[f"refused: {reply.code}"] += 1
             if reply.code == "ERR":
@@ -290,7 +291,7 @@ class Operator:
         if not server.is_up:
             server.start()
         node = goal.node
-        addresses = f"server:{100 + node}", _client_address(node)
+        addresses = f"server:{100 + node}", address_of(node)
         command = ("ADD", node, *addresses, server.disk.data_id)
         return (*command, "LEARNER") if goal.kind == "add learner" else command
 
@@ -331,7 +332,3 @@ class _Connection:
 
     def connection_lost(self) -> None:
         self._operator.connection_lost(self)
-
-
-def _client_address(node: NodeId) -> str:
-    return f"server:{node}"

@@ -1,7 +1,8 @@
 """A simulated program with `quorate.Redis`: pipelines and transactions, on the production core.
 
-Its appends and reads go into the `History` of all clients. What that cannot know is checked here: a
-pipeline is executed from its beginning, a transaction as a whole, and only on what was watched.
+Its appends and reads go into the `History` of all clients. This module checks the rest: a prefix of
+each pipeline is executed, and a transaction is executed as a whole and only if its watched key is
+unchanged.
 """
 
 import random
@@ -31,7 +32,7 @@ _CANCELLED_WITHIN_US = 500_000
 _LENGTHS = (1, 1, 2, 5, 12)
 
 
-class _Call(msgspec.Struct, frozen=True):
+class _Batch(msgspec.Struct, frozen=True):
     """Operations that the program sends together.
 
     Attributes:
@@ -53,12 +54,12 @@ class SimulatedRedisClient:
     """One connection of a pool, with one call at a time.
 
     Args:
-        name: begins the names of its writers.
+        name: the prefix of the names of its writers.
         cluster: shared with the other connections of the process, and so are its sessions.
         dial: connects to a server.
         scheduler: virtual time.
-        history: of all clients.
-        rng: draws everything.
+        history: the history that all clients share.
+        rng: makes all random choices.
         pause_us: the longest pause between two calls.
 
     Attributes:
@@ -83,11 +84,11 @@ class SimulatedRedisClient:
         self._rng = rng
         self._pause_us = pause_us
         self._cancellations = rng.choice(_CANCELLATIONS)
-        self._conversation = ClientState(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
+        self._state = ClientState(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
         self._link = RedisLink(dial=dial, scheduler=scheduler, rng=rng)
         self._writers = 0
         self._writer = self._new_writer()
-        self._calls: list[_Call] = []
+        self._calls: list[_Batch] = []
         self._steps: Steps[list[Any]] | None = None
         self._stopped = False
 
@@ -103,9 +104,9 @@ class SimulatedRedisClient:
             key = random_key(self._rng, self._scheduler.now)
             read = self._history.begin_read(self._writer, key, self._scheduler.now)
             commands = [[b"UNWATCH"], [b"WATCH", key], [b"GET", key]]
-            self._execute(_Call([read]), commands, partial(self._change_watched, read))
+            self._execute(_Batch([read]), commands, partial(self._change_watched, read))
         else:
-            self._send(_Call(self._draw_operations(), is_transaction=kind == "transaction"))
+            self._send(_Batch(self._draw_operations(), is_transaction=kind == "transaction"))
 
     def stop(self) -> None:
         self._stopped = True
@@ -136,7 +137,7 @@ class SimulatedRedisClient:
             for _ in range(rng.choice(_LENGTHS))
         ]
 
-    def _send(self, call: _Call) -> None:
+    def _send(self, call: _Batch) -> None:
         self._calls.append(call)
         commands = [
             [b"APPEND", each.key, each.element]
@@ -155,9 +156,9 @@ class SimulatedRedisClient:
             self._pause()
             return
         append = self._history.begin_append(self._writer, read.key, self._scheduler.now)
-        self._send(_Call([append, *self._draw_operations()], is_transaction=True, watched=read))
+        self._send(_Batch([append, *self._draw_operations()], is_transaction=True, watched=read))
 
-    def _take_replies(self, call: _Call, replies: list[Any]) -> None:
+    def _take_replies(self, call: _Batch, replies: list[Any]) -> None:
         outcome = "transactions" if call.is_transaction else "pipelines"
         if call.is_transaction:
             replies = replies[-1]
@@ -191,17 +192,17 @@ class SimulatedRedisClient:
     # ------------------------------------------------------------------ as redis-py's connection
 
     def _execute(
-        self, call: _Call, commands: list[Words], then: Callable[[list[Any]], None]
+        self, call: _Batch, commands: list[Words], then: Callable[[list[Any]], None]
     ) -> None:
         now = self._scheduler.now
-        self._steps = steps = self._conversation.call(commands, now, is_linked=self._link.is_linked)
+        self._steps = steps = self._state.call(commands, now, is_linked=self._link.is_linked)
         if self._rng.random() < self._cancellations:
             delay_us = self._rng.randrange(1, _CANCELLED_WITHIN_US)
             self._scheduler.after(delay_us, partial(self._cancel, call, steps))
         self._advance(call, then, None)
 
     def _advance(
-        self, call: _Call, then: Callable[[list[Any]], None], result: StepResult | None
+        self, call: _Batch, then: Callable[[list[Any]], None], result: StepResult | None
     ) -> None:
         assert self._steps is not None
         try:
@@ -216,16 +217,16 @@ class SimulatedRedisClient:
         else:
             self._link.carry_out(step, partial(self._advance, call, then))
 
-    def _cancel(self, call: _Call, steps: Steps[list[Any]]) -> None:
+    def _cancel(self, call: _Batch, steps: Steps[list[Any]]) -> None:
         if steps is self._steps:
             steps.close()
             self._fail(call, "cancelled")
 
-    def _fail(self, call: _Call, outcome: str) -> None:
+    def _fail(self, call: _Batch, outcome: str) -> None:
         self.counts[outcome] += 1
         self._steps = None
         self._link.drop()
-        self._conversation.drop_queue()
+        self._state.drop_queue()
         note = self._history.not_executed if outcome == "not executed" else self._history.unknown
         for append in call.appends:
             note(append, self._scheduler.now)
@@ -234,7 +235,7 @@ class SimulatedRedisClient:
         self._pause()
 
 
-def _check_call(call: _Call, values: dict[bytes, bytes]) -> None:
+def _check_call(call: _Batch, values: dict[bytes, bytes]) -> None:
     appends = [each for each in call.appends if each.outcome != "not executed"]
     places = [(b";" + values[each.key]).find(b";" + each.element) for each in appends]
     for (first, first_place), (second, second_place) in pairwise(zip(appends, places, strict=True)):

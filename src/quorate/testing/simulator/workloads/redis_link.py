@@ -26,7 +26,7 @@ class RedisLink:
     """Carries out one step at a time.
 
     Attributes:
-        mishaps: the share of lost replies, and that of late requests.
+        mishaps: the probability of a lost reply, and of a late request.
         late: how many requests have yet to arrive.
     """
 

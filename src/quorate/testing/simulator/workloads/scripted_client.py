@@ -20,9 +20,9 @@ class ScriptedClient:
     """Connects to one server after another.
 
     Args:
-        new_script: takes the address of the server.
-        servers: their addresses.
-        dial: connects to one.
+        new_script: returns the script for a connection to an address.
+        servers: the client addresses of the nodes.
+        dial: connects to a node.
         scheduler: virtual time.
         rng: draws servers and pauses.
     """
@@ -65,7 +65,7 @@ class ScriptedClient:
         if self._stream is not None:
             self._stream.close()
 
-    def _go_on(self, script: Script | None, replies: list[ReceivedReply]) -> None:
+    def _advance(self, script: Script | None, replies: list[ReceivedReply]) -> None:
         if script is None or script is not self._script:
             return
         assert self._stream is not None
@@ -76,7 +76,7 @@ class ScriptedClient:
         if step is None or self._stopped:
             self._stream.close()
         elif isinstance(step, int):
-            self._scheduler.after(self._rng.randrange(1, step), partial(self._go_on, script, []))
+            self._scheduler.after(self._rng.randrange(1, step), partial(self._advance, script, []))
         else:
             self._awaited, self._replies = len(step), []
             self._stream.send_to_server(b"".join(encode_command(*line.split(" ")) for line in step))
@@ -85,12 +85,12 @@ class ScriptedClient:
 
     def connected(self) -> None:
         self._parser = ReplyParser()
-        self._go_on(self._script, [])
+        self._advance(self._script, [])
 
     def data_received(self, data: bytes) -> None:
         self._replies += self._parser.receive(data)
         if len(self._replies) == self._awaited:
-            self._go_on(self._script, self._replies)
+            self._advance(self._script, self._replies)
 
     def connection_lost(self) -> None:
         self._stream = self._script = None

@@ -8,6 +8,7 @@ from quorate.testing.checker.transactions import Executed
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.workloads.late_requests import Command
 from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
 
 _KEYS = ("red", "green", "blue")
@@ -15,8 +16,6 @@ _COUNTER = "count"
 TRANSACTED_KEYS = (*_KEYS, _COUNTER)
 _CERTAIN = {"ERR", "EXECABORT", "NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "WRONGTYPE"}
 """Errors after which nothing was executed."""
-
-Command = tuple[str | bytes | int, ...]
 
 
 class TransactionClient:
@@ -26,15 +25,15 @@ class TransactionClient:
     single command: a write that compares, or a read of all keys.
 
     Args:
-        name: of this client; begins the values that it sets.
-        servers: their addresses.
-        dial: connects to one.
+        name: the name of this client, and the prefix of the values that it sets.
+        servers: the client addresses of the nodes.
+        dial: connects to a node.
         scheduler: virtual time.
-        rng: draws everything.
+        rng: makes all random choices.
         pause_us: the longest pause between two transactions.
 
     Attributes:
-        history: what was executed, or may have been.
+        history: the transactions that were executed, or may have been.
     """
 
     def __init__(
@@ -98,7 +97,7 @@ class TransactionClient:
         return self._rng.sample(_KEYS, self._rng.randrange(1, len(_KEYS) + 1))
 
     def _draw_values(self, keys: list[str]) -> None:
-        """Decides what to set: at least one key, and no other than were read."""
+        """Decides what to set: at least one key, and only keys that were read."""
         written = keys[: self._rng.randrange(1, len(keys) + 1)]
         self._written = dict.fromkeys(written, f"{self._name}.{self._rounds}")
 
@@ -218,7 +217,7 @@ class TransactionClient:
             self._stream.close()
 
     def connection_lost(self) -> None:
-        """Goes on with the next transaction. What became of this one may be unknown."""
+        """Schedules the next transaction. The outcome of the present one may be unknown."""
         self._stream = None
         if self._is_sent and self._written:
             self._note(None)

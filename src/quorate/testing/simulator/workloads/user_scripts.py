@@ -52,7 +52,7 @@ class UserScripts:
 
     @property
     def memory_in_keys(self) -> int:
-        """How many keys take as many objects as a node keeps of users, failures and refusals."""
+        """The memory for users, failed logins and refusals, as an equivalent number of keys."""
         return 200 + 4 * self._failed_logins
 
     def administer(self, _address: str) -> Script:
