@@ -35,7 +35,7 @@ class Stopwatch:
     def begin(self) -> None:
         pass
 
-    def is_over(self) -> bool:
+    def is_over(self, **_: bool) -> bool:
         now = time.process_time()
         self.longest, self.last = max(self.longest, now - self.last), now
         return False

@@ -26,8 +26,8 @@ class SliceTimer(Protocol):
     def begin(self) -> None:
         """Begins a slice."""
 
-    def is_over(self) -> bool:
-        """Whether the slice has taken long enough."""
+    def is_over(self, *, may_vary: bool = False) -> bool:
+        """Whether the slice has taken long enough. `pause_point` explains `may_vary`."""
 
 
 class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
@@ -48,13 +48,18 @@ def _run_jobs(caller: greenlet) -> None:
         del job
 
 
-def pause_point() -> None:
-    """Lets the node do other work here, if the current slice is over."""
+def pause_point(*, may_vary: bool = False) -> None:
+    """Lets the node do other work here, if the current slice is over.
+
+    Args:
+        may_vary: whether equal runs may pass this point a different number of times. The simulator
+            then draws nothing for it, so that a seed gives one run.
+    """
     worker = getcurrent()
     if type(worker) is _Worker:
         if worker.is_cancelled:  # a script may have caught the first one
             raise GreenletExit
-        if worker.timer.is_over():
+        if worker.timer.is_over(may_vary=may_vary):
             worker.caller.switch(False)
 
 

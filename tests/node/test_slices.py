@@ -36,7 +36,7 @@ class Timer:
     def begin(self):
         pass
 
-    def is_over(self):
+    def is_over(self, **_):
         return self.is_on and self.cluster.now < self.until
 
 
@@ -329,7 +329,7 @@ class Budget:
     def begin(self):
         self._left = self._points
 
-    def is_over(self):
+    def is_over(self, **_):
         self._left -= 1
         return self._left < 0
 

@@ -36,3 +36,10 @@ def test_seed_determines_the_run(options):
     run = run_with_hash_seed("1", "7", *options)
     assert run == run_with_hash_seed("2", "7", *options)
     assert run != run_with_hash_seed("1", "8", *options)
+
+
+@pytest.mark.long
+def test_collector_of_lua_does_not_decide_where_slices_end():
+    """Its number of steps depends on addresses, and each step drew from the seed's generator."""
+    runs = {run_with_hash_seed(hash_seed, "4", "scripts", "slices") for hash_seed in "12"}
+    assert len(runs) == 1

@@ -9,7 +9,7 @@ class EveryPausePoint:
     def begin(self):
         pass
 
-    def is_over(self):
+    def is_over(self, **_):
         return True
 
 

@@ -26,5 +26,5 @@ class SliceClock:
     def begin(self) -> None:
         self._ends_at = monotonic_us() + SLICE_US
 
-    def is_over(self) -> bool:
+    def is_over(self, *, may_vary: bool = False) -> bool:  # noqa: ARG002 - only for the simulator
         return monotonic_us() >= self._ends_at

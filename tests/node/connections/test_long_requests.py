@@ -26,7 +26,7 @@ class EveryThousandthPausePoint:
     def begin(self):
         self.left = 1000
 
-    def is_over(self):
+    def is_over(self, **_):
         self.left -= 1
         return self.left <= 0
 

@@ -55,7 +55,7 @@ def _too_much_memory(max_bytes: int) -> bytes:
 def _pause_collection() -> None:
     """Makes glibc merge the small blocks that were freed. Else it merges millions at once."""
     bytearray(_MERGING_BYTES)
-    pause_point()
+    pause_point(may_vary=True)  # the collector's steps depend on addresses
 
 
 _HELPERS: Final[dict[bytes, Callable[..., object]]] = {

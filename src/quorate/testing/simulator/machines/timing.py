@@ -168,7 +168,9 @@ class DrawnSlices:
         self._ended_in_a_row = self._ended_in_a_row + 1 if self._is_over else 0
         self._is_over = False
 
-    def is_over(self) -> bool:
+    def is_over(self, *, may_vary: bool = False) -> bool:
+        if may_vary:
+            return False
         # The chance shrinks, so that a job with thousands of pause points takes dozens of slices.
         chance = self._chance / (1 + self._ended_in_a_row) ** 2
         self._is_over = self._is_over or self._rng.random() < chance
