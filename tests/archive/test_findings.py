@@ -69,6 +69,7 @@ def test_share_that_comes_back_gets_what_was_written_meanwhile(start_cluster, tm
     assert restored_digest(folder, index, tmp_path) == digest
 
 
+@pytest.mark.soak
 def test_gap_from_a_long_absence_ends_when_the_files_are_copied(start_cluster, tmp_path):
     folder, share, below = tmp_path / "mount", tmp_path / "share", tmp_path / "below"
     options = (*SMALL_LOG, f"--archive={folder}", "--archive-hold=256KiB")
@@ -162,6 +163,7 @@ def test_store_that_fails_for_all_objects_or_for_snapshots(start_cluster, tmp_pa
     observer.sees_end("archive-without-snapshots")
 
 
+@pytest.mark.soak
 def test_archive_that_lacks_the_last_minute(machines, tmp_path):
     """The node's log no longer begins with entry 1, and the store takes no snapshot."""
     node, snapshots = machines.new(1), tmp_path / "archive" / "c" / "snapshots"
@@ -199,6 +201,7 @@ def test_restored_cluster_without_an_archive(start_cluster, machines, tmp_path):
     assert "archive" not in observer.sees_end("archive-stopped")
 
 
+@pytest.mark.soak
 def test_objects_that_are_written_again_do_not_end_a_loss(machines, tmp_path):
     """The node copied its snapshot below the mount point, and took that for the share's return."""
     node, folder, share = machines.new(1), tmp_path / "mount", tmp_path / "share"
@@ -223,6 +226,7 @@ def test_objects_that_are_written_again_do_not_end_a_loss(machines, tmp_path):
     observer.sees_end("archive-begun-anew")
 
 
+@pytest.mark.soak
 def test_piece_that_the_present_needs_is_removed(machines, tmp_path):
     """No later moment could be restored, and the node reported the archive as up to date."""
     folder = tmp_path / "archive"

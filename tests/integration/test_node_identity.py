@@ -7,6 +7,7 @@ import pytest
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
+from tests.support.soak import first_in_ci
 
 from quorate.client.clerk.blocking import Clerk
 
@@ -57,7 +58,7 @@ def test_a_wiped_node_is_refused_until_it_rejoins(machines):
     serves(three, "k")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_voter_that_missed_a_rejoin(machines):
     """After a restart, node 4 learns from node 5 that it has rejoined, before any new commit.
 
@@ -81,7 +82,7 @@ def test_a_voter_that_missed_a_rejoin(machines):
         assert clerk.get("k", timeout=HANG_S) == b"v"
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_replacing_a_machine_that_hangs(machines):
     """To the other nodes it looks like a power failure; their connections to it are still open."""
     one, two, three = machines.found(3)
@@ -107,7 +108,7 @@ def explain_outage(without, asked):
     return eventually(is_missed, f"node {without.node} is missed")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_explain_with_a_wiped_node(machines):
     one, two, three = machines.found(3)
     serves(one, "k")
@@ -125,7 +126,7 @@ def test_explain_with_a_wiped_node(machines):
     assert "rejoin" not in "".join(advice)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_new_node_with_a_taken_number(machines):
     one, two, three = machines.found(3)
     serves(three, "k")
@@ -141,7 +142,7 @@ def test_a_new_node_with_a_taken_number(machines):
     assert "lost its data" not in text
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_wrong_id_replaces_no_running_member(machines):
     one, _two, three = machines.found(3)
     serves(one, "k")
@@ -190,7 +191,7 @@ def test_a_former_cluster_of_the_same_id(machines):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_in_use", [False, True])
+@pytest.mark.parametrize("is_in_use", first_in_ci(False, True))
 def test_a_copied_directory_is_refused(machines, *, is_in_use):
     one, two, three = machines.found(3)
     copy = machines.new(3)
@@ -220,7 +221,7 @@ def ends_as_outdated(machine):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_an_outdated_backup_is_refused(machines, tmp_path, nodes):
     one, *_, last = machines.found(nodes)
     last.stop()
@@ -244,7 +245,7 @@ def test_an_outdated_backup_is_refused(machines, tmp_path, nodes):
     serves(last, "k")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_copy_of_a_running_node_is_refused(machines, tmp_path):
     """The copy has counted all starts, but lacks entries that the node has acknowledged."""
     one, two, three = machines.found(3)
@@ -321,7 +322,7 @@ def test_a_node_that_moves(machines):
     assert three.log.count("tell them with") == 1
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_removal_needs_a_majority(machines):
     one, two, three = machines.found(3)
     leader = machines.leader([one, two, three])
@@ -368,7 +369,7 @@ def test_a_node_of_another_cluster(machines):
     assert (ended.returncode, ended.stdout) == (1, "")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_all_nodes_have_moved(machines):
     founders = machines.found(3)
     serves(founders[0], "k")

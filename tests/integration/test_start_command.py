@@ -6,6 +6,7 @@ import signal
 import pytest
 from tests.integration.findings.observer import Observer
 from tests.support.eventually import HANG_S, eventually
+from tests.support.soak import first_in_ci
 
 from quorate.client.clerk.blocking import Clerk
 
@@ -74,7 +75,7 @@ def test_an_interrupted_first_start(machines, pattern):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("nodes", "lost"), [(3, 1), (3, 2), (5, 1), (5, 3)])
+@pytest.mark.parametrize(("nodes", "lost"), first_in_ci((3, 2), (3, 1), (5, 1), (5, 3)))
 def test_lost_disks_begin_no_new_cluster(machines, nodes, lost):
     """Even if the nodes without data are a majority."""
     founders = machines.found(nodes)
@@ -108,7 +109,7 @@ def test_lost_disks_begin_no_new_cluster(machines, nodes, lost):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("nodes", "lost"), [(3, 2), (5, 3)])
+@pytest.mark.parametrize(("nodes", "lost"), first_in_ci((3, 2), (5, 3)))
 def test_a_majority_without_its_disks(machines, nodes, lost):
     """The nodes without data start first, when they cannot ask any other node."""
     founders = machines.found(nodes)

@@ -164,6 +164,7 @@ class Faults:
         machine.start(
             _log_option(machine), *(f"--join={other.client}" for other in self._others(machine))
         )
+        self._machines.wait_until_up(machine)
 
     def _cut_store_off(self):
         """The nodes have to hold their logs meanwhile; often one of them is restarted too."""

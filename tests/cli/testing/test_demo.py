@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.running import quorate
 
 from quorate.testing.demo.workload import KeyAppends, WrongAppends, total, verify
 
@@ -13,7 +14,7 @@ from quorate.testing.demo.workload import KeyAppends, WrongAppends, total, verif
 @pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.load
-def test_demo_passes(quorate):
+def test_demo_passes():
     ended = quorate("demo")
     story = ended.stdout.decode()
     assert ended.stderr == b""

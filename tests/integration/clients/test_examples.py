@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 from tests.integration.lossy_proxy import losing_reply
+from tests.support.soak import first_in_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -32,7 +33,7 @@ def run(program, *arguments):
     return subprocess.check_output([program, *arguments], env=ENVIRONMENT, text=True).split()
 
 
-@pytest.mark.parametrize("kills", [False, True])
+@pytest.mark.parametrize("kills", first_in_ci(True, False))
 @pytest.mark.parametrize(
     ("program", "example"), [("node", "once.js"), ("ruby", "once.rb"), ("python", "once.py")]
 )

@@ -44,7 +44,7 @@ def test_rolling_upgrade_and_downgrade(cluster, released):
     downgrade.check(members)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_cluster_of_level_2_gets_a_later_level(tmp_path):
     try:
         program = released_program(tmp_path / "released", LEVEL_2)

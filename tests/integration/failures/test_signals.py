@@ -8,6 +8,7 @@ import sys
 import pytest
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import QUORATE
+from tests.support.soak import first_in_ci
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 1))
 def test_signals_that_end_nothing(machines, nodes):
     first, *_ = founders = machines.found(nodes)
     logged = (

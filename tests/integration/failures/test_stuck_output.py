@@ -8,6 +8,7 @@ import sys
 import pytest
 from tests.integration.failures.stuck_output import StuckOutput
 from tests.support.eventually import HANG_S, eventually
+from tests.support.soak import first_in_ci
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
@@ -19,7 +20,7 @@ QUORATE = (sys.executable, "-m", "quorate.cli")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_a_cluster_with_stuck_logs(machines, nodes):
     logs = {}
     with contextlib.ExitStack() as stack:

@@ -120,6 +120,7 @@ def test_a_changed_value_and_another_result_are_found_and_healed(tmp_path, monke
         check_hidden_and_heal(cluster, odd, "hex", b"100000000")
 
 
+@pytest.mark.soak
 def test_two_nodes_that_differ_and_then_are_not_compared(tmp_path, monkeypatch):
     with faulty_cluster(tmp_path, monkeypatch, nodes=2) as (cluster, faults):
         observer = Observer.of(cluster, 1)

@@ -14,6 +14,7 @@ from tests.integration.load import Workers
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import QUORATE
+from tests.support.soak import first_in_ci
 
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
@@ -139,7 +140,7 @@ def test_files_are_reserved_for_other_nodes(machines, files, clients):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("role", first_in_ci("follower", "leader"))
 def test_a_very_long_pipeline(cluster, role):
     node = cluster.leader() if role == "leader" else cluster.followers()[0]
     # A wait may also come from the machine, but not in each of several pipelines.
