@@ -290,7 +290,7 @@ def test_changed_password_counts_while_the_next_entry_is_open(cluster):
     await_replies(cluster, sending(leader, LONG_WRITE))
     cluster.cut.clear()
     # The follower gets both entries at once, and pauses only inside the second.
-    cluster.timer.is_over = lambda: follower.node.state.is_entry_open
+    cluster.timer.is_over = lambda **_: follower.node.state.is_entry_open
     step_until(cluster, lambda: is_busy(follower))
     (reply,) = await_replies(cluster, sending(follower, encode("AUTH", "ann", "new")))
     assert is_busy(follower)

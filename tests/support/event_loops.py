@@ -1,4 +1,4 @@
-"""The event loops on which the tests of this folder run."""
+"""The event loops on which tests run."""
 
 import asyncio
 
@@ -29,6 +29,7 @@ FACTORIES = {
     "standard": asyncio.SelectorEventLoop,
     "stepped": SteppedLoop,
 }
+_ON_UVLOOP = ("tests/server/", "tests/runtime/", "tests/tools/", "tests/client/")
 
 on_both_loops = pytest.mark.asyncio(loop_factories=["production", "standard"])
 """Marks a test of a client, which most programs run on the standard loop."""
@@ -39,7 +40,9 @@ stepped = pytest.mark.asyncio(loop_factories=["stepped"])
 
 @pytest.hookimpl(optionalhook=True)  # pytest-asyncio has it from 1.4 on
 def pytest_asyncio_loop_factories(item):
-    """Runs tests on an event loop as production has it, unless they are marked otherwise."""
+    """Chooses the loop that the tested code has in production, unless the test is marked."""
     marker = item.get_closest_marker("asyncio")
-    chooses = marker is not None and "loop_factories" in marker.kwargs
-    return FACTORIES if chooses else {"production": FACTORIES["production"]}
+    if marker is not None and "loop_factories" in marker.kwargs:
+        return FACTORIES
+    name = "production" if item.nodeid.startswith(_ON_UVLOOP) else "standard"
+    return {name: FACTORIES[name]}
