@@ -56,6 +56,7 @@ class Change:
         self._load.wait_for_appends(self._pause)
 
 
+@pytest.mark.long
 def test_joining_and_leaving(machines):
     # One node becomes three; then a fourth replaces the first, which has led until then.
     first, two, three, four = [*machines.found(1), *map(machines.new, (2, 3, 4))]

@@ -69,6 +69,7 @@ def test_snapshots_survive_a_full_restart(healed_cluster, key):
     )
 
 
+@pytest.mark.long
 def test_a_snapshot_for_a_lagging_node(healed_cluster, key):
     cluster, ledger = healed_cluster, Ledger()
     with cluster.connect(cluster.nodes[0]) as client:

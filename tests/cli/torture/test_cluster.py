@@ -35,6 +35,7 @@ async def status(cluster, node):
 
 
 @pytest.mark.processes
+@pytest.mark.long
 async def test_node_without_data_rejoins(cluster):
     before = await status(cluster, TWO)
     cluster.delete_data(TWO)

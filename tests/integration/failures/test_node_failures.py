@@ -30,6 +30,7 @@ async def time_until_written(servers, value):
     return time.perf_counter() - began
 
 
+@pytest.mark.long
 def test_writes_resume_within_a_second(healed_cluster):
     cluster = healed_cluster
     pauses = []
