@@ -68,4 +68,5 @@ SEEDS = {
     "simulation/acknowledged_writes_repeated": 5,
     "simulation/newest_snapshot_sent_instead": 2,
     "swarm/snapshot_name_not_synced": 5,
+    "users/login_without_read_index": 6,
 }
