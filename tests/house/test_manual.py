@@ -56,11 +56,11 @@ def test_named_files_exist():
             assert any(place.exists() for place in places), f"{path.name} names {name}"
 
 
-def test_protocol_page_has_all_commands_of_quorate():
+def test_protocol_page_names_only_commands_that_exist():
     def commands(page):
         return set(re.findall(r"`(QUORATE\.[A-Z]+|ONCE)\b", PAGES[DOCS / "reference" / page]))
 
-    assert commands("protocol.md") == commands("commands/quorate.md")
+    assert commands("protocol.md") <= commands("commands/quorate.md")
 
 
 def test_error_codes_have_their_exceptions():

@@ -3,6 +3,8 @@
 A level never changes, so neither does its log.
 """
 
+import zlib
+
 import pytest
 from tests.replica.recorded_logs import level2, level3
 from tests.replica.recorded_logs.log import SETTINGS, apply, load
@@ -13,6 +15,9 @@ from quorate.kv.machine import KeyValueMachine
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.wire.announcement import LEVELS
+
+RELEASED_COMMANDS = {1: 4084735956, 2: 743167573, 3: 3014328553, 4: 0, 5: 4235306341, 6: 4156275183}
+"""The checksum of the names of each released level's commands on data."""
 
 
 def new_state(max_value_bytes, limits):
@@ -45,9 +50,21 @@ def test_log_gives_the_same_digests(level, settings, restarts):
             state = restarted(state)
 
 
-def test_log_has_every_write():
+def test_log_has_every_released_write():
     called = {
         line.partition(" ")[0].encode() for line in (level2.CALLS + level3.CALLS).splitlines()
     }
     called |= {step.title.encode() for level in (5, 6) for step in load(level, "default")}
-    assert called >= {name for name, command in COMMANDS.items() if command.is_write}
+    assert called >= {
+        name
+        for name, command in COMMANDS.items()
+        if command.is_write and command.level in RELEASED_COMMANDS
+    }
+
+
+@pytest.mark.parametrize("level", RELEASED_COMMANDS)
+def test_released_level_has_the_commands_of_its_release(level):
+    names = b" ".join(sorted(name for name, each in COMMANDS.items() if each.level == level))
+    assert zlib.crc32(names) == RELEASED_COMMANDS[level], (
+        f"give a new command level={LEVELS.highest}; level {level} now has {names.decode()}"
+    )

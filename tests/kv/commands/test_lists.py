@@ -12,6 +12,7 @@ from tests.kv.server import Server
 from quorate.kv.commands.lists import LISTS
 from quorate.kv.commands.sort import SORTING
 from quorate.protocol.replies import NULL_ARRAY, OK
+from quorate.wire.announcement import LEVELS
 
 others = call("SET", keys, "5") | call("EXPIREAT", keys, "4000000000")
 
@@ -58,7 +59,10 @@ def test_replies_and_data_equal_those_of_redis(redis, protocol, first, calls, tr
 def test_definitions_equal_those_of_redis(redis):
     Comparison(redis, 2)
     for name, command in (LISTS.commands | SORTING.commands).items():
-        _, arity, flags, *positions, categories = redis.execute("COMMAND", "INFO", name)[0][:7]
+        [description] = redis.execute("COMMAND", "INFO", name)
+        if description is None and command.level == LEVELS.highest:
+            continue  # Quorate's own, or one of a later Redis
+        _, arity, flags, *positions, categories = description[:7]
         assert (command.syntax.arity, [*command.syntax.keys]) == (arity, positions), name
         assert [flag.encode() for flag in command.flags] == flags, name
         assert [f"@{each}".encode() for each in command.categories] == categories, name

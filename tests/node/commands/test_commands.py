@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import hiredis
 import pytest
 from tests.node.cluster import Cluster
@@ -120,36 +122,14 @@ def test_what_resp3_words_differently(cluster, client, words, in_resp2, in_resp3
     assert ask(cluster, client, *words) == in_resp2
 
 
-def test_every_command_is_tested():
-    tested = {str(words[0]) for words, *_ in [*SAME_IN_BOTH, *DIFFERENT]}
-    below = {"HELLO", "ONCE", "QUIT", "QUORATE.SESSION"}
-    in_test_status = {"INFO", "QUORATE.LEADER", "QUORATE.STATUS"}
-    # In the modules on levels, members, server commands, servers, snapshots, transactions.
-    elsewhere = {
-        "QUORATE.DATE",
-        "DEBUG",
-        "QUORATE.LEVEL",
-        "QUORATE.SNAPSHOT",
-        "QUORATE.MEMBER",
-        "QUORATE.SERVERS",
-    }
-    elsewhere |= {"MULTI", "EXEC", "DISCARD", "WATCH", "RESET", "QUORATE.ASK", "QUORATE.BACKUP"}
-    elsewhere |= {"QUORATE.BATCH", "QUORATE.CLUSTER", "QUORATE.OPEN", "QUORATE.WATCH"}
-    elsewhere |= {"QUORATE.ACKNOWLEDGE", "QUORATE.BUSY", "QUORATE.COMPARE"}
-    elsewhere |= {"QUORATE.IDENTITY"}
-    elsewhere |= {
-        "QUORATE.EXEC",
-        "QUORATE.READ",
-        "QUORATE.TYPE",
-        "TIME",
-        "WAIT",
-        "ROLE",
-        "SENTINEL",
-    }
-    elsewhere |= {"ACL", "BGSAVE", "LASTSAVE", "LATENCY", "MONITOR", "QUORATE.METRICS", "SLOWLOG"}
-    on_data = {name.decode() for name, command in PRESENT.items() if isinstance(command, Command)}
-    others = {name.decode() for name in PRESENT} - on_data  # those on the data: in tests/kv
-    assert (tested | below | in_test_status | elsewhere) - on_data == others
+def test_every_command_of_the_node_is_tested():
+    tests = "".join(path.read_text() for path in Path(__file__).parents[2].rglob("test_*.py"))
+    untested = [
+        name
+        for name, command in PRESENT.items()
+        if not isinstance(command, Command) and f'"{name.decode()}' not in tests
+    ]
+    assert not untested, "send each in a test, as in tests/node/commands/"
 
 
 @pytest.mark.parametrize("name", ["get", "GET", "gEt"])

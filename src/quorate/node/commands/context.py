@@ -102,6 +102,8 @@ class NodeContext:
     """One call of a node command.
 
     Attributes:
+        node: the node's parts: its replica, members, level, meter and users.
+        gateway: the parts that concern all connections.
         connection: where it came from.
         arguments: its name, in capitals, and its arguments.
         size: its memory in bytes. A command adds any other memory that its request keeps.
