@@ -85,6 +85,7 @@ SAME_IN_BOTH = [
     (("CLIENT", "SETINFO", "lib-name", "redis-py"), b"+OK\r\n"),
     (("CLIENT", "SETINFO", "LIB-VER", "5.0"), b"+OK\r\n"),
     (("COMMAND", "COUNT"), b":%d\r\n" % len(PRESENT)),
+    (("QUORATE.ACKNOWLEDGE", "archive_gap"), b":0\r\n"),
 ]
 
 
@@ -120,6 +121,11 @@ def test_what_resp3_words_differently(cluster, client, words, in_resp2, in_resp3
     assert ask(cluster, client, *words) == in_resp3
     ask(cluster, client, "HELLO", "2")
     assert ask(cluster, client, *words) == in_resp2
+
+
+def test_types_come_with_the_index_of_the_last_entry(cluster, client):
+    index, types = ask_parsed(cluster, client, "QUORATE.TYPE", "word", "nothing")
+    assert (index, types) == (cluster.leader.node.state.last_applied, [b"string", b"none"])
 
 
 def test_every_command_of_the_node_is_tested():
