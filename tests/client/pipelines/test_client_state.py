@@ -10,7 +10,7 @@ from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
 from quorate.client.core.errors import is_busy
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult
+from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, StepResult
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.wire.announcement import Levels
 
@@ -43,7 +43,7 @@ class Driver:
         match step:
             case Pause(duration_us):
                 self.cluster.run(duration_us)
-            case Connect(address):
+            case OpenLink(address):
                 server = self.cluster[int(address[-1])]
                 if server not in self.cluster.up:
                     return StepResult(failure=OSError("refused"))

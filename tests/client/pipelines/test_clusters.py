@@ -10,7 +10,7 @@ from quorate import OutcomeUnknownError, WrongClusterError
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import Connect
+from quorate.client.core.pipelines.steps import OpenLink
 from quorate.codec.origin import Origin
 from quorate.protocol.predecessor import Predecessor
 
@@ -49,7 +49,7 @@ class TwoClusterDriver(Driver):
 
     def carry_out(self, step):
         site = self.site
-        if isinstance(step, Connect):
+        if isinstance(step, OpenLink):
             self.cluster = site.other if step.address == "other:1" else site.own
         result = super().carry_out(step)
         now = max(site.own.now, site.other.now)

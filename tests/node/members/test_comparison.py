@@ -8,7 +8,7 @@ from tests.node.cluster import SECOND, Cluster, Packet
 from quorate.admin.compare_result import RoundResult
 from quorate.admin.errors import CommandFailure
 from quorate.kv.formats import short_writes
-from quorate.node.cluster.comparison.report import ComparisonReport, Verdict, encode_report
+from quorate.node.cluster.comparison.report import ComparisonReport, MajorityVerdict, encode_report
 from quorate.protocol.comparison_status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
 from quorate.replica.settings import SnapshotSettings
@@ -249,7 +249,7 @@ def test_a_node_that_hears_only_the_leader_is_told_the_verdict():
 def test_a_verdict_on_a_former_data_directory_is_ignored():
     cluster = start()
     server = cluster.followers[0]
-    verdict = Verdict("former", DifferenceStatus("replies", 1, (cluster.leader.id,)))
+    verdict = MajorityVerdict("former", DifferenceStatus("replies", 1, (cluster.leader.id,)))
     report = ComparisonReport("data", 1, 0, b"", 0, None, is_quarantined=False, verdict=verdict)
     cluster.loses = lambda packet: isinstance(packet.message, ReplicaReport)
     server.receive(Packet(cluster.leader.id, server.id, ReplicaReport(0, 0, encode_report(report))))

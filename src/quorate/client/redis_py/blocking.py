@@ -6,7 +6,7 @@ from typing import Any, Self, cast
 import redis
 
 from quorate.client.core.clerk.probes import BUSY_QUERY
-from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, Step, StepResult, Words
+from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, Step, StepResult, Words
 from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.errors import is_refusal
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, adopt, split_url
@@ -51,7 +51,7 @@ class BlockingOnceConnection(OnceConnection):
             match step:
                 case Exchange(commands):
                     self._exchange(commands, result)
-                case Connect(address):
+                case OpenLink(address):
                     self._close_link()
                     self._new_link(address).connect()
                 case Pause(duration_us):

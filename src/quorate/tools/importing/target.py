@@ -12,7 +12,7 @@ from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import next_run
 from quorate.client.core.pipelines.sender import Sender
-from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, StepResult, Steps, Words
+from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, StepResult, Steps, Words
 from quorate.kv.data.keyspace import DATABASES
 from quorate.runtime.clock import monotonic_us
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
@@ -163,7 +163,7 @@ class Target:
                 result = StepResult()
                 try:
                     match step:
-                        case Connect(address):
+                        case OpenLink(address):
                             self.close()
                             self._connection = ImportConnection(
                                 address, self._access, REPLY_TIMEOUT_S

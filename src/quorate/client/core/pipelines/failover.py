@@ -7,8 +7,8 @@ from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSear
 from quorate.client.core.errors import NotExecutedError, is_busy
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import (
-    Connect,
     Exchange,
+    OpenLink,
     Pause,
     Step,
     StepResult,
@@ -149,7 +149,7 @@ class Failover:
         for address in addresses:
             if failure is not None:
                 self._check_time(failure, refusal)
-            result = yield from self._step(Connect(address))
+            result = yield from self._step(OpenLink(address))
             if result.failure is None:
                 self._reports_identity = True
                 result = yield from self._greet(address, settings)

@@ -8,7 +8,7 @@ import msgspec
 Words = list[bytes]
 
 
-class Connect(msgspec.Struct, frozen=True):
+class OpenLink(msgspec.Struct, frozen=True):
     """Replace the link by one to this address: logged in, and with protocol and database chosen."""
 
     address: str
@@ -42,6 +42,6 @@ class StepResult(msgspec.Struct):
     is_sent: bool = False
 
 
-Step = Connect | Exchange | Pause
+Step = OpenLink | Exchange | Pause
 ResultT = TypeVar("ResultT")
 Steps = Generator[Step, StepResult, ResultT]

@@ -15,8 +15,8 @@ from quorate.node.cluster.comparison.disputes import Disputes, Subject
 from quorate.node.cluster.comparison.report import (
     MAX_REPORTED_CHECKSUMS,
     ComparisonReport,
+    MajorityVerdict,
     Peer,
-    Verdict,
     decode_report,
     encode_report,
 )
@@ -204,7 +204,7 @@ class Comparer:
                 checksums = own.between(start, start + MAX_REPORTED_CHECKSUMS)
             lost = self._disputes.outvoted.get(node)
             if lost is not None and self._raft.me in lost.nodes and not is_quarantined:
-                verdict = Verdict(peer.report.data_id, lost)
+                verdict = MajorityVerdict(peer.report.data_id, lost)
         return ComparisonReport(
             data_id=self._identity.data_id,
             boot=self._identity.boot,

@@ -13,7 +13,7 @@ MAX_REPORTED_CHECKSUMS = 4_000
 _SILENCE_US = 5_000_000
 
 
-class Verdict(msgspec.Struct, frozen=True, array_like=True):
+class MajorityVerdict(msgspec.Struct, frozen=True, array_like=True):
     """States that the data directory with this id differs from a majority."""
 
     data_id: str
@@ -41,7 +41,7 @@ class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     wanted_index: Number
     round: Round | None
     is_quarantined: bool
-    verdict: Verdict | None
+    verdict: MajorityVerdict | None
 
 
 encode_report = msgspec.msgpack.Encoder().encode

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from quorate.client.core.pipelines.steps import Connect, Exchange, Pause, Step, StepResult, Words
+from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, Step, StepResult, Words
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.workloads.clients import Dial
@@ -49,13 +49,13 @@ class RedisLink:
 
     def carry_out(self, step: Step, done: Done) -> None:
         """Begins a step; `done` is called later, unless `drop` comes first."""
-        if isinstance(step, Connect):
+        if isinstance(step, OpenLink):
             self.drop()
         self._done, self._result = done, StepResult()
         match step:
             case Pause(duration_us):
                 self._end_after(duration_us, None)
-            case Connect(address):
+            case OpenLink(address):
                 self._socket = _Socket(self, address, self._dial)
                 self._end_after(self._timeout_us, "no connection")
             case Exchange(commands):
