@@ -8,6 +8,7 @@ from scripts.reference import REFERENCE, generated_note
 from quorate.kv.catalogue import FAMILIES
 from quorate.kv.table.definition import Definition
 from quorate.node.commands.catalogue import COMMANDS, NODE_FAMILIES
+from quorate.node.traits import Trait
 
 FOLDER = REFERENCE / "commands"
 NOTE = generated_note("the definitions of the commands")
@@ -74,7 +75,8 @@ def sections(group: str) -> dict[str, list[Definition]]:
 
 def rows(command: Definition) -> Iterator[str]:
     """Yields the line of a command in its table, and one for each of its subcommands."""
-    forms = [(command.syntax.text, command.summary)]
+    relayed = " `QUORATE.ASK` relays it." * (Trait.RELAYED in command.traits)
+    forms = [(command.syntax.text, command.summary + relayed)]
     if command.subcommands is not None:
         forms += [
             (f"{command.name.upper()} {form.syntax}".rstrip(), form.summary)
