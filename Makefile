@@ -47,7 +47,7 @@ test-compiled: $(COMPILED)  ## the quick tests of compiled modules, and that the
 	$(IN_PROCESS) -m "$(QUICK) and not processes" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server
 
-test-long: $(INSTALLED)  ## the tests that take seconds each; their servers are compiled after `make compile`
+test-long: $(INSTALLED)  ## the tests that take a second or more; their servers are compiled after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
 	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted"
 

@@ -94,6 +94,7 @@ def test_busy_key_takes_few_steps():
     assert check(history, max_steps=100_000).outcome is Outcome.ILLEGAL
 
 
+@pytest.mark.long
 def test_long_history_needs_no_deep_stack():
     history = [operation(Kind.APPEND, b"", n, n + 1.5) for n in range(60_000)]
     (verdict,) = check(history).keys

@@ -96,6 +96,7 @@ def text_of(document, element):
     return html.unescape(re.sub(r"<[^>]*>", " ", found[1]))
 
 
+@pytest.mark.long
 def test_browser_shows_the_break(browsed):
     document = browsed(verdict_on(drawn(STALE)))
     assert '<title>illegal: key "k"</title>' in document

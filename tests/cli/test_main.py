@@ -68,6 +68,7 @@ def test_usage_errors_say_what_to_type(typed, error):
 
 
 @pytest.mark.parametrize("command", ["--help", STATUS])
+@pytest.mark.long
 def test_a_closed_pipe_ends_silently(command):
     read, write = os.pipe()
     os.close(read)

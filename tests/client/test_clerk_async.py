@@ -32,6 +32,7 @@ def hold_back(cluster, word):
     return arrived
 
 
+@pytest.mark.long
 async def test_concurrent_calls_share_connection(cluster):
     async with AsyncClerk(cluster.addresses) as clerk:
         lengths = await asyncio.gather(*(clerk.append("k", "x") for _ in range(1_500)))

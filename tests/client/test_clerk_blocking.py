@@ -136,6 +136,7 @@ def test_interrupted_write_is_fenced(cluster):
         assert clerk.append("k", "c", timeout=20) == 2
 
 
+@pytest.mark.long
 def test_interrupts_at_any_point(cluster):
     """Ctrl-C can come between any two steps of the interpreter; here, between any two of ours.
 

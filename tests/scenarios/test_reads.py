@@ -114,6 +114,7 @@ def measure_election(seed, *, clock_goes_on):
 
 
 @pytest.mark.parametrize("clock_goes_on", [True, False])
+@pytest.mark.long
 def test_paused_leader_serves_no_stale_read(clock_goes_on):
     for seed, later in enumerate(range(0, 4 * DELAY, 20 * MS), start=1):
         load = Load(seed)

@@ -242,6 +242,7 @@ async def send(writer: asyncio.StreamWriter, data: bytes) -> None:
     await writer.drain()
 
 
+@pytest.mark.long
 def test_floods_of_requests_are_taken_in_by_turns(new_server: NewServer, run_on_loop: Run) -> None:
     # All together they keep the node busy for many turns.
     async def test() -> None:

@@ -167,6 +167,7 @@ def trio(tmp_path):
     return Trio(tmp_path)
 
 
+@pytest.mark.long
 async def test_a_transfer_resumes_after_a_broken_link(trio):
     async with trio.node(1) as one, trio.node(2):
         await one.lead(NodeId(2))
@@ -192,6 +193,7 @@ async def test_a_transfer_resumes_after_a_broken_link(trio):
                 assert await call(three, "GET", key) == VALUE
 
 
+@pytest.mark.long
 async def test_a_damaged_snapshot_is_replaced(trio):
     async with trio.node(1) as one, trio.node(2) as two:
         await one.lead(NodeId(2))

@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from tests.simulation.cluster import SECOND
 from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster
 
@@ -22,6 +23,7 @@ def busy_cluster(seed):
     return cluster
 
 
+@pytest.mark.long
 def test_leader_ambush_hits_new_leaders():
     cluster = busy_cluster(seed=1)
     terms = []
@@ -44,6 +46,7 @@ def test_leader_ambush_hits_new_leaders():
     assert sorted(set(terms)) == terms
 
 
+@pytest.mark.long
 def test_snapshot_ambush_hits_at_many_points():
     parts_written = set()
     for seed in range(6):

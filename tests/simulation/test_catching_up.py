@@ -85,6 +85,7 @@ class Load(SnapshotCluster):
         return self.leader.driver.store.raft_state_bytes <= LIMIT
 
 
+@pytest.mark.long
 def test_follower_catches_up_under_load():
     """Snapshots are due five times as fast as one is sent."""
     load = Load()
@@ -101,6 +102,7 @@ def test_follower_catches_up_under_load():
     load.check()
 
 
+@pytest.mark.long
 def test_log_is_limited_while_sending():
     load = Load()
     load.leave_behind()
@@ -121,6 +123,7 @@ def test_impatient_leader_never_succeeds():
     load.check()
 
 
+@pytest.mark.long
 def test_log_does_not_wait_for_too_slow_follower():
     load = Load()
     load.leave_behind()
@@ -132,6 +135,7 @@ def test_log_does_not_wait_for_too_slow_follower():
     load.check()
 
 
+@pytest.mark.long
 def test_log_does_not_wait_for_unreachable_follower():
     load = Load()
     load.leave_behind()

@@ -153,6 +153,7 @@ def test_contradictory_calls_are_marked():
 # ---------------------------------------------------------------------- bounds
 
 
+@pytest.mark.long
 def test_long_run_loses_old_details():
     recorder = RunRecorder(max_messages=300, max_details=100, max_calls=50)
     run(SEED, recorder)

@@ -57,6 +57,7 @@ def test_missing_options_are_drawn():
         )
 
 
+@pytest.mark.long
 def test_left_out_fault_changes_no_other():
     before = faults_of(OPTIONS)
     missing = max(before, key=lambda kind: before[kind])
@@ -172,6 +173,7 @@ def test_any_exception_is_a_failure(monkeypatch):
 
 
 @pytest.mark.interpreted
+@pytest.mark.long
 def test_memory_leak_is_a_failure(monkeypatch):
     leaked = []
     receive = Gateway.client_data

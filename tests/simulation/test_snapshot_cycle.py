@@ -121,6 +121,7 @@ def test_power_fails_at_each_operation():
     assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1) >= 30
 
 
+@pytest.mark.long
 def test_power_fails_in_a_start():
     assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1, in_start=True) >= 8
 

@@ -137,6 +137,7 @@ def test_invalid_start_is_refused():
         log.append(write(2, entry(7, 2), start=(5, 2)))
 
 
+@pytest.mark.long
 def test_removal_while_another_thread_appends(tmp_path):
     done = threading.Event()
 
@@ -278,6 +279,7 @@ def test_full_disk_reported_by_a_sync():
     assert log.prepare_next_segment() is None
 
 
+@pytest.mark.long
 def test_preparing_while_another_thread_appends(tmp_path):
     done = threading.Event()
 

@@ -42,6 +42,7 @@ def output(tmp_path_factory):
     return ended.stdout
 
 
+@pytest.mark.long
 def test_processor_time_counts_and_waiting_does_not(output):
     assert "Failed: it has used a processor for longer than it may" in output
     assert "2 failed, 1 passed" in output

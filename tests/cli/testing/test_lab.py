@@ -61,6 +61,7 @@ def test_one_test_prints_lines_and_verdict(run_lab):
     assert lines[4].startswith("ok  quorate/lab  ")
 
 
+@pytest.mark.long
 def test_several_tests_print_in_order(run_lab):
     ended = run_lab("2A", "BasicAgree")
     assert ended.exit_code == 0, ended.output
@@ -80,6 +81,7 @@ def test_unknown_test_is_a_usage_error(run_lab):
     assert "no test of the lab fits '9Z'" in ended.output
 
 
+@pytest.mark.long
 def test_many_seeds_end_with_summary(run_lab, tmp_path):
     ended = run_lab("BasicAgree", "--count", 3)
     assert ended.exit_code == 0, ended.output
@@ -92,6 +94,7 @@ def test_many_seeds_end_with_summary(run_lab, tmp_path):
     assert list(tmp_path.iterdir()) == [], "the record was not removed"
 
 
+@pytest.mark.long
 def test_killed_run_leaves_no_process(tmp_path):
     path = tmp_path / "record"
     command = [sys.executable, "-m", "quorate.cli", "lab", "Figure8", "--count", "200"]
@@ -201,6 +204,7 @@ def wrong_reads(monkeypatch):
 
 @pytest.mark.usefixtures("wrong_reads")
 @pytest.mark.parametrize("clock", list(ClockKind))
+@pytest.mark.long
 def test_illegal_history_fails_the_run(run_lab, monkeypatch, tmp_path, clock):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     monkeypatch.setenv("TMPDIR", str(tmp_path))
@@ -222,6 +226,7 @@ def test_illegal_history_fails_the_run(run_lab, monkeypatch, tmp_path, clock):
     assert lines[-2] == "FAIL"
 
 
+@pytest.mark.long
 def test_histories_are_checked_before_the_verdict(run_lab):
     ended = run_lab("UnreliableOneKey", "--variant", "clerk", "--clock", "real")
     assert ended.exit_code == 0, ended.output

@@ -15,6 +15,7 @@ def run_swarm(*arguments):
 
 
 @pytest.mark.interpreted
+@pytest.mark.long
 def test_summary_of_several_runs():
     result = run_swarm(
         "--seeds", 3, "--first-seed", 5, "--seconds", 2, "--no-upgrade", "--foundings", 0

@@ -211,6 +211,7 @@ def test_page_opens_with_the_failure(shown):
     ]
 
 
+@pytest.mark.long
 def test_steps_through_events(shown):
     browser = shown(SMALL)
     browser.press("Home")
@@ -411,6 +412,7 @@ def test_texts_are_not_html(shown):
 
 
 @pytest.mark.interpreted
+@pytest.mark.long
 def test_failed_run_is_shown(shown):
     recorder = RunRecorder()
     with pytest.MonkeyPatch.context() as patches:

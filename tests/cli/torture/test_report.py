@@ -140,6 +140,7 @@ def test_page_is_complete_and_loads_nothing(result):
     assert not re.search(r"\b(src|href)=|@import|url\(", page)
 
 
+@pytest.mark.long
 def test_browser_draws_the_page(result, tmp_path):
     document = browse(render_page(result), tmp_path)
     assert document.count('<rect class="bar"') == 3

@@ -211,6 +211,7 @@ class Model:
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 20))]
 )
+@pytest.mark.long
 def test_random_life_with_snapshots_under_way(server, seed):
     """A server that restores a snapshot and applies the later entries becomes equal."""
     rng = random.Random(seed)

@@ -125,6 +125,7 @@ def test_no_element_is_lost_with_a_reply_that_is_too_large(level, length_mib):
     assert server.read("LLEN", "a") == 1
 
 
+@pytest.mark.long
 def test_commands_on_a_list_of_millions_pay_for_what_they_look_at():
     server = with_list("first", *[b"x"] * 2_100_000, "last", level=6)
     near_ends = ["LPOS a last RANK -1", "LPOS a y MAXLEN 99", "LINSERT a AFTER first y"]

@@ -23,6 +23,7 @@ def test_same_replies_as_redis(redis, protocol):
     both.check_data()
 
 
+@pytest.mark.long
 def test_restored_server_answers_alike():
     server, restored = Server(), Server()
     for words in CALLS:

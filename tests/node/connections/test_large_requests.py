@@ -31,6 +31,7 @@ def digests(cluster):
 
 
 @pytest.mark.parametrize("role", [pytest.param("leader", marks=pytest.mark.soak), "follower"])
+@pytest.mark.long
 def test_largest_value(cluster, role):
     client = (cluster.leader if role == "leader" else cluster.followers[0]).connect()
     assert ask(cluster, client, "SET", "k", VALUE) == b"OK"

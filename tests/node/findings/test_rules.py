@@ -121,6 +121,7 @@ def test_a_node_that_catches_up_is_a_finding_only_if_that_does_not_end(changes):
     assert lasting(shedding_follower(**changes), CATCH_UP_S) == ["reads-stalled"]
 
 
+@pytest.mark.long
 def test_a_member_that_keeps_crashing_and_returns_at_once():
     cluster = Cluster(3)
     cluster.run_until_led()

@@ -322,6 +322,7 @@ async def test_a_non_member_has_links_while_it_runs(members):
         assert one.failures[THREE] == "it is no member"
 
 
+@pytest.mark.long
 async def test_a_removed_member_is_told_so(members, caplog):
     caplog.set_level(logging.WARNING, "quorate")
     one, two = Peer(ONE, members[:1]), Peer(TWO, ())
@@ -442,6 +443,7 @@ async def test_a_small_node_sends_heartbeats_while_a_large_message_waits(members
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the limit is one of Linux")
+@pytest.mark.long
 async def test_a_silent_machine_ends_a_busy_link(members, monkeypatch):
     """TCP alone would wait for a quarter of an hour; `test_network.py` has a network that fails."""
     monkeypatch.setattr(peer_protocol, "UNACKNOWLEDGED_S", 0.5)
@@ -468,6 +470,7 @@ def vanish(connection: socket.socket) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only there connections can vanish")
+@pytest.mark.long
 async def test_a_failed_machine_ends_an_idle_link(members):
     """Followers send each other nothing; and the node may be about to start elsewhere."""
     one = Peer(ONE, members)
