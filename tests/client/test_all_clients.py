@@ -142,13 +142,17 @@ def test_user_has_only_its_permissions(secure, connect, as_app):
         assert client.get("app:k") == value
 
 
-def test_refused_tls_ends_the_call(secure, connect):
-    for options, text in (({}, "only TLS"), ({"tls": True}, "not trusted|^Error 1 connecting")):
-        with (
-            connect(secure.servers, **options) as client,
-            pytest.raises(client.TlsError, match=text),
-        ):
-            client.increment("app:n")
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"username": "app", "password": "secret"}, "only TLS"),
+        ({"tls": True}, "not trusted|^Error 1 connecting"),
+    ],
+    ids=["no_tls", "unknown_authority"],
+)
+def test_refused_tls_ends_the_call(secure, connect, options, text):
+    with connect(secure.servers, **options) as client, pytest.raises(client.TlsError, match=text):
+        client.increment("app:n")
 
 
 def test_write_in_an_outage_is_never_executed_and_the_login_is_repeated(secure, as_app):
