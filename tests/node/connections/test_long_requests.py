@@ -7,6 +7,7 @@ from tests.node.cluster import Cluster, encode
 from tests.node.members.test_levels import ask
 from tests.support.slice_timers import EveryPausePoint
 
+from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.node.commands.catalogue import COMMAND_TABLE, COMMANDS
 from quorate.node.connections.encoded_calls import EncodedCalls, encode_long_write
@@ -129,11 +130,18 @@ def test_local_commands_far_into_a_transaction():
     assert replies == [*range(1, 101), [b"100", None], *[b"100"] * 200, None, b"100"]
 
 
-@pytest.mark.parametrize("name", [b"MGET", b"EXISTS", b"HMGET", b"SMISMEMBER", b"QUORATE.READ"])
+@pytest.mark.parametrize("name", [b"MGET", b"EXISTS", b"HMGET", b"SMISMEMBER"])
 def test_a_read_with_many_arguments_may_take_long(name):
     parser = Parser(COMMAND_TABLE, NodeLimits())
     parser.set_level(7)
     assert parser.parse(COMMANDS[name], [name, *MANY], ConnectionState(), 10).may_take_long
+
+
+def test_the_read_of_a_transaction_may_take_long_too():
+    parser = Parser(COMMAND_TABLE, NodeLimits())
+    parser.set_level(7)
+    read = parser.read(INTERNAL.commands[b"GET"], [b"QUORATE.READ", *MANY], ConnectionState())
+    assert read.may_take_long
 
 
 def test_a_node_is_busy_with_a_long_request():
