@@ -15,16 +15,16 @@ FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
 COMPILED := src/quorate/compiled.json
 
-.PHONY: help demo compile torture lab test test-compiled test-long test-lowest machines ioredis lint check format coverage soak fuzz bench reference docs clean
+.PHONY: help demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench reference docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
 test soak coverage fuzz: export QUORATE_COMPILE ?= 0
 
 # Real processes run after the rest: beside a simulation on every core, their election timeouts
-# would measure the machine. They run four at a time, because most of their time is waiting.
+# would measure the machine. They run five at a time, because most of their time is waiting.
 IN_PROCESS := $(RUN) pytest -n logical --dist worksteal
-WITH_PROCESSES := $(RUN) pytest -n 4 --dist loadgroup
+WITH_PROCESSES := $(RUN) pytest -n 5 --dist loadgroup
 QUICK := not long and not machines and not soak
 LONG := long and not machines and not soak
 
@@ -63,8 +63,8 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py tests/client/test_clerk_shells.py \
 	    tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
 
-ioredis:  ## install this client into build/, so that its tests are not skipped; needs npm
-	npm install --prefix build/node --ignore-scripts --no-audit --no-fund --loglevel error ioredis@5.6.1
+test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
+	.ci/install
 
 torture: $(INSTALLED)  ## real servers in a hostile world for two minutes; what they answered is judged
 	$(VENV)/bin/quorate torture

@@ -74,6 +74,7 @@ def outage(cluster, folder):
         away.rename(folder)
 
 
+@pytest.mark.soak
 def test_another_node_takes_over_from_a_dead_writer(start_cluster, bucket, tmp_path):
     cluster = start_cluster(serve_options=(*SMALL_LOG, f"--archive={bucket.location}"))
     before = write(cluster)

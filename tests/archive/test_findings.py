@@ -88,6 +88,7 @@ def test_gap_from_a_long_absence_ends_when_the_files_are_copied(start_cluster, t
     check_is_whole(folder)
 
 
+@pytest.mark.soak
 def test_snapshot_from_the_leader_makes_a_gap_with_one_archiving_node(machines, tmp_path):
     nodes = [machines.new(node) for node in (1, 2, 3)]
     options = [

@@ -4,11 +4,12 @@ import json
 
 import pytest
 from tests.support.eventually import eventually
+from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines
 
 
-@pytest.fixture(params=[3, 5])
+@pytest.fixture(params=first_in_ci(3, 5))
 def network(new_network, request):
     """A cluster led by node 2, and one more host for the operator, which reaches only node 1."""
     network = new_network(request.param + 1)
@@ -76,7 +77,7 @@ def test_recover_is_advised_after_a_real_loss(new_network):
     assert "if a majority of the voters is lost for ever, `quorate recover`" in explained
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_the_majority_is_behind_a_cut(new_network, nodes):
     """The operator reaches only a minority, while the others serve."""
     network = new_network(nodes + 1)

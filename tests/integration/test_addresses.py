@@ -5,6 +5,7 @@ import sys
 import pytest
 from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
+from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines
 
@@ -42,7 +43,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_published_container_ports(new_network, nodes):
     """Containers can be reached only through the ports that one machine publishes."""
     network = new_network(nodes + 2)

@@ -72,6 +72,7 @@ def transfers(servers):
             each.result()
 
 
+@pytest.mark.soak
 def test_every_node_gives_a_constant_sum_and_every_earlier_write(tmp_path):
     options = (*PATIENT_FOLLOWERS, "--max-raft-state=256KiB")
     with Machines(tmp_path / "machines", serve_options=options) as machines:

@@ -124,7 +124,7 @@ def check_clients_were_served(load, stalls):
     assert gap_s < ELECTION_TIMEOUT_S
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_rolling_restart(machines, tmp_path):
     members = machines.found(3)
     ledger = Ledger()
@@ -172,7 +172,7 @@ def stop_all(members, load):
     load.wait_for_appends(100)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_stop_all(machines):
     members = found_patient_nodes(machines)
     ledger = Ledger()

@@ -8,6 +8,7 @@ import pytest
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
 from tests.support.networks import CLIENT_PORT, PEER_PORT
+from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines
 
@@ -82,7 +83,7 @@ def new_cluster(new_network):
     return lambda count: NamedCluster(new_network(count + 1), count)
 
 
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("count", first_in_ci(3, 5))
 def test_no_name_server_and_moved_machines(new_cluster, count):
     cluster = new_cluster(count)
     minority = count // 2
@@ -107,7 +108,7 @@ def test_no_name_server_and_moved_machines(new_cluster, count):
     assert all(node.poll() is None for node in cluster.nodes[minority:-minority])
 
 
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("count", first_in_ci(3, 5))
 def test_a_machine_with_a_new_address(new_cluster, count):
     """It has to listen on the new address too."""
     cluster = new_cluster(count)

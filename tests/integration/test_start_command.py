@@ -153,7 +153,7 @@ def test_a_late_founding_member(machines):
     machines.wait_until_serving([*early, late])
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_cluster_that_is_founded_twice(machines):
     """Nodes 1 and 2 lose their disks while node 3 is down. The two logs were spliced."""
     *victims, survivor = founders = machines.found(3)

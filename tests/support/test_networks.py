@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.support.eventually import eventually
+from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines
 
@@ -81,7 +82,7 @@ def test_a_host_has_files_and_a_name_of_its_own(new_network):
     assert two.run("hostname").stdout == "m2\n"
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_a_cluster_serves(new_network, nodes):
     network = new_network(nodes)
     running = network.found()

@@ -202,6 +202,7 @@ def test_only_objects_below_the_prefix_are_listed(bucket):
     assert open_store(f"s3://{bucket.name}").folders() == ["some"]
 
 
+@pytest.mark.soak
 def test_more_objects_than_one_request_takes(bucket):
     store = open_store(bucket.location)
     names = [f"a/{number // 100:02}/{number:04}" for number in range(1010)]

@@ -112,6 +112,7 @@ def test_rejoin_needs_initialize(nodes):
     assert ended.returncode == 2
 
 
+@pytest.mark.soak
 def test_an_empty_node_that_starts_while_the_others_are_down(nodes):
     one, two, three, _ = nodes
     found(one, two, three)
@@ -186,6 +187,7 @@ def test_sigterm_while_the_members_are_asked(nodes):
     assert three.process.wait(HANG_S) == 0
 
 
+@pytest.mark.soak
 def test_a_loss_before_the_first_election(nodes):
     one, two, three, _ = nodes
     for node in (one, two):  # they have met an earlier directory of node 3
@@ -202,6 +204,7 @@ def test_a_loss_before_the_first_election(nodes):
     assert_no_advice(three)
 
 
+@pytest.mark.soak
 def test_a_removed_node_stays_out_until_it_is_empty(nodes):
     one, two, three, _ = nodes
     found(one, two, three)

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from tests.support.eventually import eventually
+from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines
 
@@ -111,7 +112,7 @@ print(json.dumps(timed(append, "k", "x")))
     assert 1 <= seconds < 3
 
 
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_one_unreachable_node(new_network, nodes):
     """Even the leader, or the first server in the list."""
     network = new_network(nodes + 1)

@@ -14,6 +14,7 @@ from quorate.wire.announcement import LEVELS
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
+@pytest.mark.soak
 def test_upgrade_and_restore(tmp_path, cluster, released, python_of_release):
     members = cluster.found(
         3, options=[SHORT_LOG], prepare=lambda machine: install_first_release(machine, released)

@@ -191,7 +191,7 @@ def check_plain_storm(cluster, *, leader_deaths):
     )
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_plain_appends(healed_cluster):
     check_plain_storm(healed_cluster, leader_deaths=2)
 

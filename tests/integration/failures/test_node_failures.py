@@ -144,7 +144,7 @@ needs_redis_benchmark = pytest.mark.skipif(
 )
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @needs_redis_benchmark
 def test_no_election_under_full_load(start_cluster):
     cluster = start_cluster(serve_options=PATIENT_FOLLOWERS)

@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 from tests.support.eventually import eventually
+from tests.support.soak import first_in_ci
 
 from quorate.tools.local_cluster.cluster import QUORATE
 
@@ -21,7 +22,7 @@ def sent_bytes(host):
     return int(line.split()[9])
 
 
-@pytest.mark.parametrize(("nodes", "mbit_per_s", "repetitions"), [(3, 10, 0), (5, 5, 2)])
+@pytest.mark.parametrize(("nodes", "mbit_per_s", "repetitions"), first_in_ci((3, 10, 0), (5, 5, 2)))
 def test_a_large_value_causes_no_election(new_network, nodes, mbit_per_s, repetitions):
     # The machine may stand still and cause one, but not each time.
     eventually(

@@ -127,6 +127,7 @@ def test_files_that_are_taken_from_under_the_node(machines, tmp_path):
     observer.sees_end("data-files-missing")
 
 
+@pytest.mark.soak
 def test_node_is_healed_after_the_password_has_changed(machines, tmp_path):
     """It asked for the members with the password of its start, and so refused its leader."""
     authority, password = CertificateAuthority.create(tmp_path / "tls"), tmp_path / "password"

@@ -103,7 +103,7 @@ def open_files(count):
 # --------------------------------------------------------------------- very many connections
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_thousands_of_idle_connections(cluster):
     node, other = cluster.leader(), cluster.followers()[0]
     term = cluster.status(node).term
@@ -273,7 +273,7 @@ def check_flood(cluster, seconds):
     return is_answered_late and recovered_s < RECOVERY_S
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_flood_of_writes(cluster):
     eventually(lambda: check_flood(cluster, seconds=4), "clients are answered in time")
 

@@ -281,7 +281,7 @@ const app = new Redis(`rediss://app:secret@${process.env.SERVER}`, {tls});
 """
 
 
-@pytest.mark.skipif(not (NODE_MODULES / "ioredis").exists(), reason="needs `make ioredis`")
+@pytest.mark.skipif(not (NODE_MODULES / "ioredis").exists(), reason="needs `make test-programs`")
 def test_ioredis(cluster, ca):
     password = cluster.access.password.decode()
     variables = {"CA": str(ca), "SERVER": cluster.servers[0], "PASSWORD": password}

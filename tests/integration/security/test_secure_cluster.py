@@ -9,6 +9,7 @@ import pytest
 from tests.integration.security.secure_load import KEY, PASSWORD, VALUE, SecureLoad
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
+from tests.support.soak import first_in_ci
 
 from quorate.client.connection.access import Access, client_context
 from quorate.runtime.net.local_ports import LOOPBACK
@@ -39,6 +40,7 @@ def wait_for_links(nodes):
     eventually(lambda: all(map(is_linked, nodes)), "all nodes are linked and know a leader")
 
 
+@pytest.mark.soak
 def test_from_insecure_to_secure_under_load(machines, authority, password_file):
     nodes, tls = machines.found(3), client_context(authority.ca)
     for machine in nodes:
@@ -131,7 +133,7 @@ def test_without_tls_a_capture_shows_all(new_network, tmp_path):
 
 
 @pytest.mark.machines
-@pytest.mark.parametrize("proof", ["URI", "host"])
+@pytest.mark.parametrize("proof", first_in_ci("URI", "host"))
 def test_a_secure_cluster_under_load(new_network, authority, password_file, tmp_path, proof):
     network = new_network(5)
     *nodes, operator = network.hosts
