@@ -184,9 +184,11 @@ def test_close_ends_the_connections(secure, connect, as_app):
 
 def test_close_leaves_no_socket_open(secure, connect, as_app):
     """`asyncio.Redis` once left a TLS shutdown behind, which the end of the loop cut off."""
+    address = parse_address(secure.servers[0])
+    of_other_tests = sockets_to(address)
     with connect(secure.servers, **as_app) as client:
         client.increment("app:n")
-        sockets = sockets_to(parse_address(secure.servers[0]))
+        sockets = [each for each in sockets_to(address) if each not in of_other_tests]
     assert sockets
     assert [each for each in sockets if each.fileno() >= 0] == []
 

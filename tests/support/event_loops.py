@@ -38,7 +38,6 @@ stepped = pytest.mark.asyncio(loop_factories=["stepped"])
 """Marks a test that moves the clock itself, by `asyncio.get_running_loop().step()`."""
 
 
-@pytest.hookimpl(optionalhook=True)  # pytest-asyncio has it from 1.4 on
 def pytest_asyncio_loop_factories(item):
     """Chooses the loop that the tested code has in production, unless the test is marked."""
     marker = item.get_closest_marker("asyncio")

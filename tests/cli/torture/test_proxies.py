@@ -11,6 +11,8 @@ from quorate.testing.torture.proxies import Proxies, Proxy
 from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 ONE, TWO, THREE = map(NodeId, (1, 2, 3))
+WRITERS = []
+"""Both ends of the connections of the running test."""
 
 
 async def echo(reader, writer):
@@ -22,7 +24,12 @@ async def echo(reader, writer):
 @contextlib.asynccontextmanager
 async def open_proxy(serve=echo):
     """Opens a proxy to a server."""
-    server = await asyncio.start_server(serve, "127.0.0.1", 0)
+
+    def accept(reader, writer):
+        WRITERS.append(writer)
+        return serve(reader, writer)
+
+    server = await asyncio.start_server(accept, "127.0.0.1", 0)
     proxy = Proxy(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
     await proxy.open()
     try:
@@ -30,10 +37,14 @@ async def open_proxy(serve=echo):
     finally:
         await proxy.close()
         server.close()
+        while WRITERS:
+            WRITERS.pop().transport.abort()
 
 
 async def connect(proxy):
-    return await asyncio.open_connection(*parse_address(proxy.address))
+    reader, writer = await asyncio.open_connection(*parse_address(proxy.address))
+    WRITERS.append(writer)
+    return reader, writer
 
 
 async def receive(reader, data):
