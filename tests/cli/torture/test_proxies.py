@@ -15,6 +15,13 @@ WRITERS = []
 """Both ends of the connections of the running test."""
 
 
+@pytest.fixture(autouse=True)
+async def _close_connections():
+    yield
+    while WRITERS:
+        WRITERS.pop().transport.abort()
+
+
 async def echo(reader, writer):
     while data := await reader.read(64 * 1024):
         writer.write(data)
@@ -37,8 +44,6 @@ async def open_proxy(serve=echo):
     finally:
         await proxy.close()
         server.close()
-        while WRITERS:
-            WRITERS.pop().transport.abort()
 
 
 async def connect(proxy):
