@@ -56,12 +56,12 @@ machines: $(INSTALLED)  ## tests between machines in network name spaces of thei
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
 test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" \
-	    -k "not (test_close and Redis)" \
+	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "not machines and not soak" \
 	    tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
 	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
-	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py tests/client/test_clerk_shells.py \
-	    tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
+	    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
+	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" -k "not (test_close and Redis)" \
+	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
