@@ -15,7 +15,8 @@ from quorate.wire.resp_client import encode_command
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SERVE_OPTIONS = ("--max-key-bytes", "1000")
-APPEND_ONLY = ("--appendonly", "yes", "--aof-timestamp-enabled", "yes")
+# With any other policy, Redis may answer a write that is not in the file yet.
+APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always", "--aof-timestamp-enabled", "yes")
 BASE = b"REDIS0011\xfa\x08aof-base\xc0\x01\xfe\0\0\x07balance\x03100\xff" + bytes(8)
 FAR_MS = 4_000_000_000_000
 
@@ -112,7 +113,6 @@ def test_range_by_bytes_among_different_scores_is_refused(target, command, writt
         source.must("ZADD", "z", 1, "1", 2, "6", 3, "0", 4, "00", 5, "7")
         assert source.must(*command.split()) == 1
         assert source.must("ZRANGESTORE", "all", "z", "-", "+", "BYLEX") >= 4
-        source.must("PING")  # the writes are in the file
         error = error_of(run(target, source.directory))
         assert f"'{written}' cannot be imported" in error
         assert "different scores" in error
