@@ -5,7 +5,15 @@ from tests.kv.server import Server
 
 from quorate.kv.acl.user_changes import SetAdmin
 from quorate.kv.acl.users import FIRST_USERS, UsersChanged, hash_password
-from quorate.kv.data.events import ScriptLogged, SettingsChanged, WorkMeasured
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events import (
+    AllKeysChanged,
+    Change,
+    KeyChanged,
+    ScriptLogged,
+    SettingsChanged,
+    WorkMeasured,
+)
 from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
 from quorate.kv.formats.entries import SetComparePeriod, SetMaxWork
 from quorate.kv.machine import KeyValueMachine
@@ -71,3 +79,44 @@ def test_restored_machine_reports_what_its_snapshot_has(server):
         restored.restore(section)
     latest = {type(event): event for event in restored.take_events()}
     assert [*latest.values()] == [UsersChanged(server.machine.users), SettingsChanged(5)]
+
+
+def changes_after(server, *command):
+    server.write(*command)
+    return [event for event in server.machine.take_events() if isinstance(event, Change)]
+
+
+@pytest.fixture
+def interest(server):
+    server.machine.report_keys(interest := KeyInterest())
+    interest.add(b"k")
+    return interest
+
+
+@pytest.mark.usefixtures("interest")
+@pytest.mark.parametrize(
+    "command", ["SET k v", "MSET a 1 k 2", "APPEND k v", "RPUSH k a b", "RENAME other k"]
+)
+def test_change_of_a_wanted_key_is_one_event(server, command):
+    assert not changes_after(server, "SET", "other", "v")
+    assert changes_after(server, *command.split()) == [KeyChanged(b"k")]
+
+
+@pytest.mark.usefixtures("interest")
+def test_removal_expiry_and_flush_are_changes(server):
+    assert not changes_after(server, "DEL", "k")
+    changes_after(server, "SET", "k", "v")
+    assert changes_after(server, "DEL", "k") == [KeyChanged(b"k")]
+    changes_after(server, "SET", "k", "v", "PX", 5)
+    server.now_ms += 10
+    assert changes_after(server, "SET", "other", "v") == [KeyChanged(b"k")]
+    assert changes_after(server, "SWAPDB", 0, 1) == [AllKeysChanged()]
+    assert changes_after(server, "FLUSHALL") == [AllKeysChanged()]
+
+
+def test_key_is_reported_until_each_request_for_it_is_removed(server, interest):
+    interest.add(None)
+    interest.remove(b"k")
+    assert changes_after(server, "SET", "k", "v") == [KeyChanged(b"k")]
+    interest.remove(None)
+    assert not changes_after(server, "SET", "k", "v")

@@ -14,6 +14,7 @@ from quorate.kv import transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event, SettingsChanged
 from quorate.kv.data.keyspace import (
     DATABASES,
@@ -377,6 +378,10 @@ class KeyValueMachine:
         self._keyspace.events.has_listener = True
         self._keyspace.events.add(UsersChanged(self.users))
         self._report_settings()
+
+    def report_keys(self, interest: KeyInterest) -> None:
+        """Reports the changes of these keys from now on, which is after any `restore`."""
+        self._keyspace.events.interest = interest
 
     def take_events(self) -> Sequence[Event]:
         """Returns the events since the last call, also while an entry is paused."""

@@ -8,6 +8,7 @@ reply leaves through the `Responder`.
 from collections import deque
 from itertools import count
 
+from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import WorkMeasured
 from quorate.kv.query import Query
 from quorate.node.auth.admin_setter import AdminSetter
@@ -57,6 +58,7 @@ class Gateway:
 
     Attributes:
         meter: measures the node's commands.
+        interest: the keys on which its clients depend.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -73,6 +75,7 @@ class Gateway:
         self._statistics = node.statistics
         self.meter: Meter = node.meter
         self._monitors = node.meter.monitors
+        self.interest = KeyInterest()
         self._limits = limits
         self._parser = Parser(COMMAND_TABLE, limits)
         self._memory = ClientMemory(limits)

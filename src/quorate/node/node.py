@@ -32,7 +32,7 @@ from quorate.node.monitoring.overview import Overview
 from quorate.node.ready import GatewayReady, NodeReady
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.results import QUARANTINED, REMOVED, encode_not_leader
-from quorate.node.service import TABLE, Service, machine_of
+from quorate.node.service import TABLE, ServedMachine, Service, machine_of
 from quorate.node.serving.watch import ServingWatch
 from quorate.node.settings import NodeSettings
 from quorate.protocol.comparison_status import Quarantine
@@ -142,6 +142,7 @@ class Node:
         )
         self._users = KnownUsers(users, settings.admin_password, resets_admin=settings.resets_admin)
         self._script_log = ScriptLog()
+        self._machine: ServedMachine | None = None
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -338,7 +339,11 @@ class Node:
 
     def _deliver_events(self, clients: GatewayReady, now: int) -> None:
         """Gives each event of the state machine to the part of this node that listens for it."""
-        for event in machine_of(self.replica.state).take_events():
+        machine = machine_of(self.replica.state)
+        if machine is not self._machine:  # the first one, or a snapshot has replaced it
+            self._machine = machine
+            machine.report_keys(self.gateway.interest)
+        for event in machine.take_events():
             if isinstance(event, WorkMeasured):
                 self.gateway.work_measured(event)
             elif isinstance(event, UsersChanged):

@@ -5,6 +5,7 @@ from typing import Any, Protocol, cast
 
 import msgspec
 
+from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures
@@ -19,6 +20,9 @@ class ServedMachine(StateMachine[Any, Any], Protocol):
 
     def listen(self) -> None:
         """Collects events from now on; called before the first entry or section of a snapshot."""
+
+    def report_keys(self, interest: KeyInterest) -> None:
+        """Reports the changes of these keys; called when the machine becomes the node's state."""
 
     def take_events(self) -> Sequence[Event]:
         """Returns the events since the last call, in the order of the log."""

@@ -18,6 +18,7 @@ from typing import Generic, Self, TypeVar
 import msgspec
 
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, exception_of
+from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.query import Figures
 from quorate.node.connections.request_sizes import REQUEST_BYTES
 from quorate.node.connections.requests import Read, Request, Write
@@ -277,6 +278,9 @@ class _Machine(Generic[QueryT, ResultT]):
 
     def listen(self) -> None:
         """Does nothing: such a machine has no events."""
+
+    def report_keys(self, interest: KeyInterest) -> None:
+        """Does nothing: such a machine has no keys."""
 
     def take_events(self) -> tuple[()]:
         return ()

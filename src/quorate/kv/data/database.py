@@ -16,6 +16,7 @@ from sortedcontainers import SortedList
 from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
@@ -68,6 +69,7 @@ class Database:
         clock: shared by all databases.
         ledger: shared by all databases.
         journal: shared by all databases.
+        events: shared by all databases.
 
     Attributes:
         changes: when its keys changed last.
@@ -78,6 +80,7 @@ class Database:
         "_are_many_expired",
         "_clock",
         "_deadlines",
+        "_events",
         "_field_deadlines",
         "_journal",
         "_ledger",
@@ -90,7 +93,8 @@ class Database:
         "size",
     )
 
-    def __init__(self, clock: Clock, ledger: Ledger, journal: Journal) -> None:
+    def __init__(self, clock: Clock, ledger: Ledger, journal: Journal, events: EventStream) -> None:
+        self._events = events
         self._journal = journal
         self._recorded: KeyRecords | None = None
         self.changes = Changes()
@@ -145,6 +149,7 @@ class Database:
             value = self._records().add_replacement(key, value, self.changes)
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> CHANGE_SHIFT] = self._clock.index
+        self._events.key_changed(key)
         if type(value) is not bytes:
             self._replace(key, self._values.get(key), value, deadline_ms)
             return
@@ -222,6 +227,7 @@ class Database:
         old = self._values.pop(key)
         if old is None:
             return False
+        self._events.key_changed(key)
         existed = self._exists(old)
         self._forget(key, old)
         return existed
@@ -371,6 +377,7 @@ class Database:
         if self._journal.is_open:
             self._records().add(key, self.changes)
         self.changes.of_some[crc32(key) >> CHANGE_SHIFT] = self._clock.index
+        self._events.key_changed(key)
 
     def note_change_of_all(self) -> None:
         """Notes that the database has another content than before."""
@@ -540,6 +547,7 @@ class Database:
                 key = deadline[_TIME_BYTES:]
                 if (old := self._values.pop(key)) is not None:
                     self._uncount(key, old)
+                    self._events.key_changed(key)
                     leftovers.append((deadline, key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
                 self._ledger.free_later(leftovers, size - self.size)

@@ -4,11 +4,7 @@ They are all that leaves the machine beside replies. They are no part of the rep
 entry may depend on them, nor on whether a node listens.
 """
 
-from collections.abc import Sequence
-
 import msgspec
-
-from quorate.kv.data.journal import Journal
 
 
 class Event(msgspec.Struct, frozen=True, gc=False):
@@ -20,6 +16,16 @@ class Change(Event, frozen=True):
 
     In a script or transaction it is held until the end, and dropped if that is undone.
     """
+
+
+class KeyChanged(Change, frozen=True):
+    """A key in the node's `KeyInterest` may have changed or expired, in any database."""
+
+    key: bytes
+
+
+class AllKeysChanged(Change, frozen=True):
+    """A database was flushed or swapped while the node had an interest in any key."""
 
 
 class SettingsChanged(Change, frozen=True):
@@ -44,37 +50,3 @@ class WorkMeasured(Event, frozen=True):
 
     cost_key: int
     steps: int
-
-
-class EventStream:
-    """The events that the node has not taken yet.
-
-    Attributes:
-        has_listener: without one, no event is kept.
-        held: the changes of the open recording, which `Keyspace` drops or releases.
-    """
-
-    def __init__(self, journal: Journal) -> None:
-        self.has_listener = False
-        self.held: list[Event] = []
-        self._journal = journal
-        self._ready: list[Event] = []
-
-    def __len__(self) -> int:
-        return len(self._ready)
-
-    def add(self, event: Event) -> None:
-        if self.has_listener:
-            is_held = isinstance(event, Change) and self._journal.is_open
-            (self.held if is_held else self._ready).append(event)
-
-    def release_held(self) -> None:
-        self._ready += self.held
-        self.held.clear()
-
-    def take(self) -> Sequence[Event]:
-        """Returns each event once. It may be called while an entry is paused."""
-        if not self._ready:
-            return ()
-        events, self._ready = self._ready, []
-        return events

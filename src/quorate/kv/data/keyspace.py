@@ -5,7 +5,7 @@ from typing import Final
 
 from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.database import Database
-from quorate.kv.data.events import EventStream
+from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.script_store import ScriptStore
@@ -94,9 +94,10 @@ class Keyspace:
         self._old_next_ms = NEVER
         self._recorded_drops: list[Database] = []
         self._old_databases: list[tuple[Database, Changes]] = []
-        self.databases = [
-            Database(self.clock, self._ledger, self._journal) for _ in range(DATABASES)
-        ]
+        self.databases = [self._new_database() for _ in range(DATABASES)]
+
+    def _new_database(self) -> Database:
+        return Database(self.clock, self._ledger, self._journal, self.events)
 
     @property
     def size(self) -> int:
@@ -143,6 +144,7 @@ class Keyspace:
         databases[one], databases[other] = databases[other], databases[one]
         databases[one].note_change_of_all()
         databases[other].note_change_of_all()
+        self.events.all_keys_changed()
 
     def clear(self, only: Database | None = None) -> None:
         """Removes all keys, or those of one database. `free` frees their memory later."""
@@ -157,9 +159,10 @@ class Keyspace:
                     self._journal.kept_bytes += _DATABASE_BYTES + database.size
                 else:
                     self._drop(database)
-                self.databases[number] = Database(self.clock, self._ledger, self._journal)
+                self.databases[number] = self._new_database()
             self.databases[number].note_change_of_all()
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+        self.events.all_keys_changed()
 
     def _drop(self, database: Database) -> None:
         self._dropped.append(database)

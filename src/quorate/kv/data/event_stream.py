@@ -1,0 +1,83 @@
+"""Collects the `events` of the state machine until its node takes them."""
+
+from collections.abc import Sequence
+
+from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged
+from quorate.kv.data.journal import Journal
+
+
+class KeyInterest:
+    """The keys for which a node wants `KeyChanged`, by name alone.
+
+    It belongs to the node, and so outlives a machine that a snapshot replaces. Several parts of the
+    node may ask for one key: each `add` is paired with a `remove`.
+
+    Attributes:
+        is_active: whether any key is wanted; read-only.
+    """
+
+    def __init__(self) -> None:
+        self.is_active = False
+        self._counts: dict[bytes | None, int] = {}
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._counts or None in self._counts
+
+    def add(self, key: bytes | None) -> None:
+        """Asks for the changes of a key; None stands for all keys."""
+        self._counts[key] = self._counts.get(key, 0) + 1
+        self.is_active = True
+
+    def remove(self, key: bytes | None) -> None:
+        self._counts[key] -= 1
+        if not self._counts[key]:
+            del self._counts[key]
+            self.is_active = bool(self._counts)
+
+
+class EventStream:
+    """The events that the node has not taken yet.
+
+    Attributes:
+        has_listener: without one, no event is kept.
+        interest: the keys that `key_changed` reports.
+        held: the changes of the open recording, which `Keyspace` drops or releases.
+    """
+
+    def __init__(self, journal: Journal) -> None:
+        self.has_listener = False
+        self.interest = KeyInterest()
+        self.held: list[Event] = []
+        self._journal = journal
+        self._ready: list[Event] = []
+
+    def __len__(self) -> int:
+        return len(self._ready)
+
+    def add(self, event: Event) -> None:
+        if self.has_listener:
+            is_held = isinstance(event, Change) and self._journal.is_open
+            (self.held if is_held else self._ready).append(event)
+
+    def key_changed(self, key: bytes) -> None:
+        """Reports a change if the node wants it. Consecutive changes of a key are one event."""
+        if self.interest.is_active and key in self.interest:
+            events = self.held if self._journal.is_open else self._ready
+            last = events[-1] if events else None
+            if not (isinstance(last, KeyChanged) and last.key == key):
+                events.append(KeyChanged(key))
+
+    def all_keys_changed(self) -> None:
+        if self.interest.is_active:
+            self.add(AllKeysChanged())
+
+    def release_held(self) -> None:
+        self._ready += self.held
+        self.held.clear()
+
+    def take(self) -> Sequence[Event]:
+        """Returns each event once. It may be called while an entry is paused."""
+        if not self._ready:
+            return ()
+        events, self._ready = self._ready, []
+        return events
