@@ -8,6 +8,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
+from quorate.kv.data.notifier import Notifier
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.values import Changes
 from quorate.kv.errors import CommandError
@@ -61,6 +62,7 @@ class Keyspace:
         databases: by number.
         scripts: the scripts and the libraries of functions.
         events: what the node has yet to take; no part of the replicated state.
+        notifier: publishes key-space events.
         max_memory: while `size` is above this, writes that may add data are refused; 0 for no
             limit.
         is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, even to 0.
@@ -89,6 +91,7 @@ class Keyspace:
         self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
         self.events = EventStream(self._journal)
+        self.notifier = Notifier()
         self._recordings = 0
         self._old_size = 0
         self._old_next_ms = NEVER

@@ -5,6 +5,7 @@ from typing import Final, TypeVar
 
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.table.syntax import Options
@@ -165,6 +166,22 @@ class Context:
         if length > self.max_reply_bytes:
             limit = self.max_reply_bytes
             raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")
+
+    def notify(self, event_class: int, event: bytes, key: bytes) -> None:
+        """Reports a change of a key as a key-space event, after the change. It never fails.
+
+        The database itself reports `new` and `expired`.
+        """
+        notifier = self.keyspace.notifier
+        if notifier.classes:
+            notifier.notify(event_class, event, key, self.database)
+
+    def notify_removal(self, event_class: int, event: bytes, key: bytes, value: Collection) -> None:
+        """Reports that members were removed from a collection, and `del` if none is left."""
+        if self.keyspace.notifier.classes:
+            self.notify(event_class, event, key)
+            if not len(value):
+                self.notify(EventClass.GENERIC, b"del", key)
 
     def random(self) -> Random:
         """Returns random numbers that are the same on every node; to be called once."""
