@@ -12,7 +12,7 @@ import time
 
 from benchmarks.harness.collection_data import KINDS, LoneMachine, adding, filling
 
-from quorate.kv.formats.entries import LoggedCommand, SetMaxWork, encode_request
+from quorate.kv.formats.entries import ChangeSettings, LoggedCommand, encode_request
 
 CALLS = """
 PING, GET text, GET #, SET # v, SET # v EX 100, INCR n, INCRBYFLOAT f 0.1, EXPIRE # 100, MSET ...,
@@ -57,7 +57,7 @@ def main() -> None:
     parser.add_argument("--max-work-ms", type=int, default=200)
     options = parser.parse_args()
     machine = filled(options.members).machine
-    machine.apply(encode_request(SetMaxWork("", options.max_work_ms)))
+    machine.apply(encode_request(ChangeSettings("", {"max-work-ms": str(options.max_work_ms)})))
     gc.freeze()
     for call in map(str.strip, CALLS.split(",")):
         request = encode_request(LoggedCommand(0, "", [b"EVAL", script_of(call), b"0"]))

@@ -4,6 +4,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.entries import (
+    ChangeSettings,
     LoggedCommand,
     LoggedTransaction,
     Watched,
@@ -67,6 +68,11 @@ class Server:
         """Returns the reply to a request that is no command, such as a setting."""
         self.enter()
         return decode_reply(self.machine.apply(encode_request(request)))
+
+    def configure(self, *words):
+        """Returns the reply to `CONFIG SET` with these names and values."""
+        texts = dict(zip(words[::2], map(str, words[1::2]), strict=True))
+        return self.apply(ChangeSettings("", texts))
 
     def watch(self, *keys):
         """Returns what `WATCH` learns of each key."""

@@ -9,11 +9,11 @@ from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
 from quorate.kv.data.keyspace import MAX_EXCESS_BYTES
 from quorate.kv.formats.entries import (
+    ChangeSettings,
     LoggedCommand,
     LoggedTransaction,
     ProposeMaxMemory,
     SetMaxMemory,
-    SetMaxWork,
     decode_reply,
     encode_reply,
     encode_request,
@@ -63,19 +63,35 @@ def peak_below(size):
 def test_ceiling_is_replicated_state_only_while_it_differs_from_the_default():
     server = Server()
     digest = server.machine.digest()
-    assert server.apply(SetMaxWork("", 10)) == OK
-    assert figures(server.restart()).max_work_ms == 10
+    assert server.configure("max-work-ms", 10) == OK
+    assert figures(server.restart()).settings.max_work_ms == 10
     assert server.restart().machine.digest() == server.machine.digest() != digest
-    server.apply(SetMaxWork("", DEFAULT_MAX_WORK_MS))
+    server.configure("max-work-ms", DEFAULT_MAX_WORK_MS)
     assert server.machine.digest() == digest
 
 
 @pytest.mark.parametrize(
     ("level", "setting"),
-    [(6, SetMaxWork("", 10)), (6, ProposeMaxMemory(1)), (7, SetMaxWork("", 0))],
+    [
+        (6, ChangeSettings("", {"max-work-ms": "10"})),
+        (6, ProposeMaxMemory(1)),
+        (7, ChangeSettings("", {"max-work-ms": "0"})),
+    ],
 )
 def test_impossible_setting(level, setting):
     assert Server(level).apply(setting) == MALFORMED
+
+
+@pytest.mark.parametrize("wrong", [("max-work-ms", "soon"), ("unknown", 1)])
+def test_settings_change_together_or_not_at_all(wrong):
+    server = Server()
+    before = figures(server).settings
+    assert server.configure("maxmemory", "1mb", *wrong) == MALFORMED
+    assert figures(server).settings == before
+    assert server.configure("maxmemory", "1mb", "max-work-ms", 10) == OK
+    settings = figures(server.restart()).settings
+    assert (settings.max_memory, settings.max_work_ms) == (MIB, 10)
+    assert server.apply(ProposeMaxMemory(80)) == 0
 
 
 @pytest.mark.parametrize("chosen", [0, 5])
@@ -84,11 +100,11 @@ def test_proposed_limit_replaces_only_another_proposal(chosen):
     assert server.apply(ProposeMaxMemory(100)) == 1
     server = server.restart()
     assert server.apply(ProposeMaxMemory(90)) == 1
-    assert figures(server).max_memory == 90
+    assert figures(server).settings.max_memory == 90
     server.apply(SetMaxMemory("", chosen))
     server = server.restart()
     assert server.apply(ProposeMaxMemory(80)) == 0
-    assert figures(server).max_memory == chosen
+    assert figures(server).settings.max_memory == chosen
 
 
 def test_limit_of_an_earlier_level_was_chosen():
@@ -103,7 +119,7 @@ def test_limit_of_an_earlier_level_was_chosen():
 
 def test_ceiling_holds_for_the_sum_of_a_transaction():
     server = Server()
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     server.write("SET", 0, "old", "EX", 100)
     assert_aborted(server, [("SET", n, n) for n in range(6_000)], TOO_MUCH_WORK)
     assert_aborted(server, [("INCR", 0)] * 4_000, TOO_MUCH_WORK)  # each fails
@@ -124,7 +140,7 @@ def test_price_lets_a_transaction_have_200_000_commands(words):
 def test_reads_of_a_large_string_that_fail_end_soon():
     """Each of them copied the string and then found its reply too long: minutes on every node."""
     server = Server()
-    server.apply(SetMaxWork("", 100))
+    server.configure("max-work-ms", 100)
     server.write("SETBIT", "k", 300_000_000, 1)
     server.transact(*[("GET", "k")] * 10_000)
 
@@ -138,7 +154,7 @@ def test_writes_of_level_1_count_from_level_7_on(words):
 
 def test_script_at_its_limit_undoes_its_transaction_with_all_scripts():
     server = Server()
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     first = server.write("SCRIPT", "LOAD", "return 1")
     server.write("SCRIPT", "LOAD", "return 2")
     calls = [
@@ -320,7 +336,7 @@ def test_long_transaction_pauses_and_shows_the_figures_from_before(max_work_ms):
     server, twin = Server(), Server()
     calls = [("FLUSHALL",), *[("SET", f"key:{n}", n) for n in range(5_000)]]
     for each in (server, twin):
-        each.apply(SetMaxWork("", max_work_ms))
+        each.configure("max-work-ms", max_work_ms)
         each.write("SET", "k", 1, "EX", 9, database=2)
     before = figures(server)
 

@@ -14,12 +14,13 @@ from quorate.kv.data.events import (
     SettingsChanged,
     WorkMeasured,
 )
-from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
-from quorate.kv.formats.entries import SetComparePeriod, SetMaxWork
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.machine import KeyValueMachine
 
 LOGGING = "redis.log(redis.LOG_DEBUG, 'dropped') redis.log(redis.LOG_NOTICE, 'kept') "
-FIRST_EVENTS = [UsersChanged(FIRST_USERS), SettingsChanged(DEFAULT_COMPARE_PERIOD_S)]
+FIRST_EVENTS = [UsersChanged(FIRST_USERS), SettingsChanged(ClusterSettings())]
+NEW_PERIOD = SettingsChanged(ClusterSettings(compare_period_s=5))
 
 
 @pytest.fixture
@@ -37,21 +38,21 @@ def test_no_event_is_kept_without_a_listener():
 
 
 def test_events_come_once_and_in_the_order_of_the_log(server):
-    server.apply(SetComparePeriod("", 5))
+    server.configure("compare-period-s", 5)
     server.write("SET", "k", "v")
     server.write("EVAL", LOGGING, 0)
     server.apply(SetAdmin(hash_password(b"secret"), False))
     settings, line, work, users = server.machine.take_events()
-    assert (settings, line) == (SettingsChanged(5), ScriptLogged(b"kept"))
+    assert (settings, line) == (NEW_PERIOD, ScriptLogged(b"kept"))
     assert isinstance(work, WorkMeasured)
     assert users == UsersChanged(server.machine.users)
     assert not server.machine.take_events()
 
 
 def test_undone_script_reports_its_lines_and_its_work(server):
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     assert "undone" in server.write("EVAL", LOGGING + "while true do end", 0).text
-    line, work = server.machine.take_events()
+    _, line, work = server.machine.take_events()
     assert line == ScriptLogged(b"kept")
     assert work.steps > 90_000
 
@@ -61,16 +62,16 @@ def test_change_waits_for_the_end_of_its_recording(is_undone):
     keyspace = Keyspace()
     keyspace.events.has_listener = True
     keyspace.begin_recording()
-    keyspace.events.add(SettingsChanged(5))
+    keyspace.events.add(NEW_PERIOD)
     assert not keyspace.events.take()
     if is_undone:
         keyspace.undo()
     keyspace.end_recording()
-    assert [*keyspace.events.take()] == ([] if is_undone else [SettingsChanged(5)])
+    assert [*keyspace.events.take()] == ([] if is_undone else [NEW_PERIOD])
 
 
 def test_restored_machine_reports_what_its_snapshot_has(server):
-    server.apply(SetComparePeriod("", 5))
+    server.configure("compare-period-s", 5)
     server.apply(SetAdmin(hash_password(b"secret"), False))
     restored = KeyValueMachine()
     restored.listen()
@@ -78,7 +79,7 @@ def test_restored_machine_reports_what_its_snapshot_has(server):
     for section in filter(None, server.machine.snapshot()):
         restored.restore(section)
     latest = {type(event): event for event in restored.take_events()}
-    assert [*latest.values()] == [UsersChanged(server.machine.users), SettingsChanged(5)]
+    assert [*latest.values()] == [UsersChanged(server.machine.users), NEW_PERIOD]
 
 
 def changes_after(server, *command):

@@ -30,14 +30,12 @@ from quorate.kv.formats.entries import (
     LONG_WRITE_BYTES,
     MALFORMED_REPLY,
     OK_REPLY,
-    ChosenSetting,
+    ChangeSettings,
     LoggedCommand,
     LoggedTransaction,
     LongTransaction,
     ProposeMaxMemory,
-    SetComparePeriod,
     SetMaxMemory,
-    SetMaxWork,
     Watched,
     encode_reply,
 )
@@ -47,6 +45,7 @@ from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.query import Figures, Query
 from quorate.kv.table.access import categories_of
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
+from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import AnyWrite, as_request, decode_long_write, decode_write
 from quorate.protocol.levels import Since
@@ -58,11 +57,6 @@ _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
-_SETTING_SINCE: Final[dict[type, int]] = {
-    SetMaxMemory: Since.MAX_MEMORY,
-    SetMaxWork: Since.WORK_CEILING,
-    SetComparePeriod: Since.COMPARISON,
-}
 
 
 class KeyValueMachine:
@@ -185,8 +179,8 @@ class KeyValueMachine:
             return self._execute_transaction(write.user, write.watched, write, size)
         if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
             return self._change_users(write)
-        if isinstance(write, (SetMaxMemory, SetMaxWork, SetComparePeriod)):
-            return self._change_setting(write)
+        if isinstance(write, (SetMaxMemory, ChangeSettings)):
+            return self._change_settings(write)
         if isinstance(write, ProposeMaxMemory):
             return self._set_default_max_memory(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
@@ -210,30 +204,28 @@ class KeyValueMachine:
             self._set_users(msgspec.structs.replace(users, index=self._context.index))
         return encode_reply(reply)
 
-    def _change_setting(self, change: ChosenSetting) -> bytes:
-        if self._level < _SETTING_SINCE[type(change)]:
+    def _change_settings(self, change: SetMaxMemory | ChangeSettings) -> bytes:
+        level, old = self._level, self._keyspace.settings
+        settings = None
+        if isinstance(change, ChangeSettings):
+            if level >= Since.CLUSTER_SETTINGS:
+                settings = with_changes(old, change.texts, level)
+        elif level >= Since.MAX_MEMORY:
+            settings = with_chosen_limit(old, change.size, level)
+        if settings is None:
             return MALFORMED_REPLY
         self.users.find(change.user).require("config|set", categories_of("admin"), b"", [])
-        if isinstance(change, SetMaxWork):
-            self._keyspace.max_work_ms = change.time_ms
-        elif isinstance(change, SetComparePeriod):
-            self._keyspace.compare_period_s = change.period_s
-            self._report_settings()
-        else:
-            self._keyspace.max_memory = change.size
-            self._keyspace.is_max_memory_chosen = self._level >= Since.FITTED_MEMORY
-            self._keyspace.is_max_memory_proposed = False
+        self._keyspace.configure(settings)
         return OK_REPLY
 
     def _set_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
-        keyspace = self._keyspace
         if self._level < Since.FITTED_MEMORY:
             return MALFORMED_REPLY
-        is_of_earlier_level = keyspace.max_memory > 0 and not keyspace.is_max_memory_proposed
-        if keyspace.is_max_memory_chosen or is_of_earlier_level:
+        old = self._keyspace.settings
+        settings = with_default_limit(old, proposal.size, is_fitted=proposal.is_fitted)
+        if settings is None:
             return encode_reply(0)
-        keyspace.max_memory, keyspace.is_max_memory_proposed = proposal.size, True
-        keyspace.is_max_memory_fitted = proposal.is_fitted
+        self._keyspace.configure(settings)
         return encode_reply(1)
 
     def _set_users(self, users: Users) -> None:
@@ -241,9 +233,6 @@ class KeyValueMachine:
         self._unrestricted = users.unrestricted
         self._trusts_anonymous = ANONYMOUS in self._unrestricted
         self._keyspace.events.add(UsersChanged(users))
-
-    def _report_settings(self) -> None:
-        self._keyspace.events.add(SettingsChanged(self._keyspace.compare_period_s))
 
     def _must_check(self, user: str) -> bool:
         return user not in self._unrestricted and self._level >= Since.USERS
@@ -377,7 +366,7 @@ class KeyValueMachine:
         """Keeps events from now on. The first ones report the present users and settings."""
         self._keyspace.events.has_listener = True
         self._keyspace.events.add(UsersChanged(self.users))
-        self._report_settings()
+        self._keyspace.events.add(SettingsChanged(self._keyspace.settings))
 
     def report_keys(self, interest: KeyInterest) -> None:
         """Reports the changes of these keys from now on, which is after any `restore`."""
@@ -397,22 +386,14 @@ class KeyValueMachine:
         keyspace = self._keyspace
         if is_entry_open:
             counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
-            return Figures(
-                counts, *self._noted_totals, keyspace.compare_period_s, keyspace.expired_keys
-            )
+            return Figures(counts, self._noted_size, self._noted_settings, keyspace.expired_keys)
         counts = [database.counts() for database in keyspace.databases]
-        return Figures(
-            counts,
-            keyspace.size,
-            keyspace.max_memory,
-            keyspace.max_work_ms,
-            keyspace.compare_period_s,
-            keyspace.expired_keys,
-        )
+        return Figures(counts, keyspace.size, keyspace.settings, keyspace.expired_keys)
 
     def _note_figures(self) -> None:
         keyspace = self._keyspace
-        self._noted_totals = keyspace.size, keyspace.max_memory, keyspace.max_work_ms
+        self._noted_size = keyspace.size
+        self._noted_settings = keyspace.settings
         self._noted_counts.clear()
         for number, database in enumerate(keyspace.databases):
             if database.size:
@@ -442,11 +423,8 @@ class KeyValueMachine:
         if self._level < Since.LOGGED_COMMANDS:
             level1.restore(section, self._keyspace)
             return
-        period_s = self._keyspace.compare_period_s
         if (users := sections.restore(section, self._keyspace)) is not None:
             self._set_users(users)
-        if self._keyspace.compare_period_s != period_s:
-            self._report_settings()
 
     def free(self) -> bool:
         """Frees some memory of what was removed. Returns whether there is more."""

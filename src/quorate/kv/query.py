@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.table.definition import Command
 
 
@@ -31,17 +32,13 @@ class Figures(msgspec.Struct, frozen=True):
         databases: by number: how many keys there are, how many expire, and their mean time to live
             in milliseconds.
         data_bytes: their computed memory.
-        max_memory: the limit on `data_bytes`; 0 for none.
-        max_work_ms: the ceiling on the work of one command, from level 7 on.
-        compare_period_s: how often nodes compare their contents, from level 7 on.
+        settings: the settings of the cluster.
         expired_keys: how many expired keys this machine has freed; no part of the replicated state.
     """
 
     databases: list[tuple[int, int, int]]
     data_bytes: int
-    max_memory: int
-    max_work_ms: int
-    compare_period_s: int
+    settings: ClusterSettings
     expired_keys: int
 
 

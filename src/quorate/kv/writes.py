@@ -15,7 +15,7 @@ from quorate.kv.formats.entries import (
     LoggedTransaction,
     LongCommand,
     LongTransaction,
-    Setting,
+    SettingsChange,
     encode_request,
 )
 from quorate.kv.formats.short_writes import ShortWrite
@@ -23,13 +23,15 @@ from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
-AnyWrite = ShortWrite | LoggedCommand | LoggedTransaction | LongTransaction | UserChange | Setting
+AnyWrite = (
+    ShortWrite | LoggedCommand | LoggedTransaction | LongTransaction | UserChange | SettingsChange
+)
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | Setting
+    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | SettingsChange
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LongCommand | LongTransaction | UserChange | Setting
+    ShortWrite | LongCommand | LongTransaction | UserChange | SettingsChange
 ).decode
 
 

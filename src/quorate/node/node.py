@@ -349,7 +349,7 @@ class Node:
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):
-                self.comparer.set_period(event.compare_period_s)
+                self.comparer.set_period(event.settings.compare_period_s)
             else:
                 assert isinstance(event, ScriptLogged)
                 if line := self._script_log.line_for(event.text, now):

@@ -59,6 +59,8 @@ class Since:
     """No command takes the data beyond a margin above `maxmemory`."""
     FITTED_MEMORY: Final = 7
     """`maxmemory` has a default from the nodes' memory, and the limits on replies follow it."""
+    CLUSTER_SETTINGS: Final = 7
+    """One entry changes any settings of the cluster together."""
     REPLY_PARTS: Final = 7
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7

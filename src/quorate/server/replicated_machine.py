@@ -19,6 +19,7 @@ import msgspec
 
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, exception_of
 from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.query import Figures
 from quorate.node.connections.request_sizes import REQUEST_BYTES
 from quorate.node.connections.requests import Read, Request, Write
@@ -286,7 +287,7 @@ class _Machine(Generic[QueryT, ResultT]):
         return ()
 
     def figures(self, *, is_entry_open: bool) -> Figures:  # noqa: ARG002 - it has no keys
-        return Figures([], 0, 0, 0, 0, 0)
+        return Figures([], 0, DEFAULT_SETTINGS, 0)
 
 
 class _LocalClient:

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import SetMaxWork
 from quorate.kv.query import Query
 from quorate.kv.table.glob import glob_matches
 from quorate.kv.work import TOO_MUCH_WORK
@@ -97,7 +96,7 @@ def test_scans_return_less_instead_of_failing():
     server, names = Server(), sorted(b"%d" % number for number in range(20_000))
     server.write("MSET", *[word for name in names for word in (name, "")])
     server.write("SADD", "set", *names, database=1)
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     assert TOO_MUCH_WORK in server.read("KEYS", "*").text
     assert 1_000 < len(server.read("SCAN", 0, "COUNT", 20_000)[1]) < 20_000
     assert scanned(server, ("SCAN",), ("COUNT", 20_000)) == names

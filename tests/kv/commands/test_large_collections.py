@@ -9,6 +9,7 @@ from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
 from quorate.kv.table.context import Context
 from quorate.protocol.replies import ErrorReply, Shaped
@@ -150,7 +151,7 @@ def test_an_undo_with_pauses_brings_everything_back(line):
 
 def nearly_full(level=7):
     call = filled(130, 10_000, level)
-    call.keyspace.max_memory = call.keyspace.size * 9 // 10
+    call.keyspace.configure(ClusterSettings(max_memory=call.keyspace.size * 9 // 10))
     assert call.keyspace.has_room_for(0)
     assert not call.keyspace.has_room_for(MIB)
     return call
@@ -213,7 +214,8 @@ def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
     call, keys = empty(), [b"%d" % number for number in range(500)]
     for key in keys:
         run(call, [b"SADD", key, *[key + b":%d" % number for number in range(32)]])
-    call.max_reply_bytes, call.keyspace.max_memory = MIB, call.keyspace.size
+    call.max_reply_bytes = MIB
+    call.keyspace.configure(ClusterSettings(max_memory=call.keyspace.size))
     with pytest.raises(CommandError, match=r"reply exceeds|maxmemory"):
         run(call, [*line.encode().split(), *keys])
 

@@ -11,7 +11,7 @@ from tests.kv.server import Server
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import SetMaxMemory, SetMaxWork
+from quorate.kv.formats.entries import SetMaxMemory
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import ErrorReply
 
@@ -64,11 +64,11 @@ LONG_COMMANDS = [
 @pytest.mark.parametrize("words", LONG_COMMANDS, ids=lambda words: words[0])
 def test_long_work_is_counted_first_and_done_in_slices(sections, words):
     server, other = Server().restored(sections), Server().restored(sections)
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     before = server.read("DBSIZE"), server.read("MEMORY", "USAGE", "counted")
     assert TOO_MUCH_WORK in execute(server, *words).text
     assert (server.read("DBSIZE"), server.read("MEMORY", "USAGE", "counted")) == before
-    server.apply(SetMaxWork("", 2_000))
+    server.configure("max-work-ms", 2_000)
     reply, pauses = run_in_slices(lambda: execute(server, *words))
     assert not isinstance(reply, ErrorReply)
     assert pauses >= 5
@@ -160,7 +160,7 @@ def test_copy_of_a_whole_string_for_undo_pauses():
 def test_a_bit_in_a_long_string_costs_little():
     server = Server()
     server.write("SET", "long", bytes(8 * MIB))
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     assert server.transact(*[("SETBIT", "long", bit, 1) for bit in range(500)]) == [0] * 500
     assert server.read("BITPOS", "long", 0) == 500
 
@@ -182,7 +182,7 @@ def test_repeated_options_are_searched_in_slices():
 def test_the_undo_of_bitfield_restores_length_and_bytes():
     server = Server()
     server.write("APPEND", "k", "abc")
-    server.apply(SetMaxWork("", 10))
+    server.configure("max-work-ms", 10)
     operations = flat([("INCRBY", "u8", f"#{number % 400}", 1) for number in range(600)])
     reply = server.transact(("BITFIELD", "k", *operations), ("SETRANGE", "k", 20 * MIB, "a"))
     assert reply.code == "EXECABORT"

@@ -13,7 +13,7 @@ from tests.kv.lua.test_sandbox import CATCHERS, SORT
 from tests.kv.server import Server
 from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
-from quorate.kv.formats.entries import SetMaxMemory, SetMaxWork
+from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory
 from quorate.kv.lua.host import LEVEL_7, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.work import TOO_MUCH_WORK
@@ -43,14 +43,14 @@ def server_with(*settings):
     "ending", ["while true do end", "while true do redis.pcall('INCR', 'n') end"]
 )
 def test_script_at_the_ceiling_is_undone(ending):
-    server = server_with(SetMaxWork("", 10))
+    server = server_with(ChangeSettings("", {"max-work-ms": "10"}))
     reply = server.write("EVAL", f"redis.call('INCR', 'n') pcall(function() {ending} end)", 0)
     assert reply.text.startswith(f"the script was undone: {TOO_MUCH_WORK} (max-work-ms 10)")
     assert server.read("GET", "n") is None
 
 
 def test_script_gets_what_its_transaction_has_left():
-    server = server_with(SetMaxWork("", 10))
+    server = server_with(ChangeSettings("", {"max-work-ms": "10"}))
     call = ("EVAL", "for i = 1, 400000 do end return redis.call('INCR', 'n')", 0)
     assert server.transact(call) == [1]
     reply = server.transact(call, call)
@@ -66,7 +66,7 @@ def test_script_with_a_refused_reply_is_undone():
 
 
 def test_library_that_never_ends_meets_the_ceiling():
-    server = server_with(SetMaxWork("", 10))
+    server = server_with(ChangeSettings("", {"max-work-ms": "10"}))
     assert TOO_MUCH_WORK in server.write("FUNCTION", "LOAD", "#!lua name=a\nwhile 1 do end").text
 
 

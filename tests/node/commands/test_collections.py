@@ -35,12 +35,21 @@ def test_maxmemory_refuses_writes_that_add_data(cluster):
 def test_ceiling_on_work_is_set_for_the_cluster_and_can_be_raised_again(cluster):
     talk, other = (Talk(cluster, follower) for follower in cluster.followers)
     assert talk("CONFIG GET max-work-ms") == [[b"max-work-ms", b"2000"]]
-    wrong = [f"CONFIG SET max-work-ms {value}" for value in ("0", "60001", "1s", "10 timeout 0")]
+    wrong = [f"CONFIG SET max-work-ms {value}" for value in ("0", "60001", "1s", "10 timeout 1")]
     assert talk(*wrong, "CONFIG SET max-work-ms 10") == [*["ERR"] * len(wrong), b"OK"]
     assert other("CONFIG GET max-work-ms") == [[b"max-work-ms", b"10"]]
     long = ("MULTI", "INCR n", "SETBIT bits 200000000 1", "EXEC")
     assert other(*long)[-1] == "EXECABORT"
     assert other("CONFIG SET max-work-ms 100", *long)[-1] == [1, 0]
+
+
+def test_one_call_changes_settings_of_the_cluster_and_of_the_node_or_none(cluster):
+    talk, names = Talk(cluster, cluster.followers[0]), "max-work-ms maxmemory slowlog-max-len"
+    change = "CONFIG SET maxmemory 1k slowlog-max-len 7 max-work-ms"
+    before = talk(f"CONFIG GET {names}")
+    assert talk(f"{change} 0", f"{change} 10 MAXMEMORY 2k") == ["ERR", "ERR"]
+    assert talk(f"CONFIG GET {names}") == before
+    assert talk(f"{change} 10", f"CONFIG GET {names}")[1][1::2] == [b"10", b"1000", b"7"]
 
 
 def test_all_nodes_refuse_the_same_writes_also_after_a_snapshot(cluster):

@@ -6,6 +6,8 @@ entry may depend on them, nor on whether a node listens.
 
 import msgspec
 
+from quorate.kv.data.settings import ClusterSettings
+
 
 class Event(msgspec.Struct, frozen=True, gc=False):
     """Something that has happened in the machine, even if its command is undone later."""
@@ -29,9 +31,9 @@ class AllKeysChanged(Change, frozen=True):
 
 
 class SettingsChanged(Change, frozen=True):
-    """Carries the cluster's settings that a node acts on; see `Keyspace`."""
+    """Carries the cluster's settings after a change of any of them."""
 
-    compare_period_s: int
+    settings: ClusterSettings
 
 
 class ScriptLogged(Event, frozen=True):

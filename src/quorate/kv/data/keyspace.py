@@ -6,13 +6,14 @@ from typing import Final
 from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.database import Database
 from quorate.kv.data.event_stream import EventStream
+from quorate.kv.data.events import SettingsChanged
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import Notifier
 from quorate.kv.data.script_store import ScriptStore
+from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.values import Changes
 from quorate.kv.errors import CommandError
-from quorate.kv.work import DEFAULT_MAX_WORK_MS
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -20,8 +21,6 @@ DATABASES: Final = 16
 DEFAULT_MAX_VALUE_BYTES = 1024 * 1024
 LARGEST_VALUE_BYTES: Final = 64 * 1024 * 1024
 """The longest value from level 2 on. A node can be configured with a lower limit."""
-
-DEFAULT_COMPARE_PERIOD_S: Final = 3600
 
 FREED_PER_MS = 20
 """How many expired keys are freed for each millisecond between the times of two entries.
@@ -63,25 +62,18 @@ class Keyspace:
         scripts: the scripts and the libraries of functions.
         events: what the node has yet to take; no part of the replicated state.
         notifier: publishes key-space events.
-        max_memory: while `size` is above this, writes that may add data are refused; 0 for no
-            limit.
-        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, even to 0.
-        is_max_memory_proposed: whether it is a default that a leader has proposed.
-        is_max_memory_fitted: whether the last such default came from the memory of the voters.
-        max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
-        compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
+        settings: the settings of the cluster; only `configure` changes them.
+        max_memory: a copy of that setting, which compiled code reads faster; read-only.
+        max_work_ms: a copy of that setting; read-only.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
         expired_keys: how many expired keys were freed; no part of the replicated state.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
-        self.max_memory = 0
-        self.is_max_memory_chosen = False
-        self.is_max_memory_proposed = False
-        self.is_max_memory_fitted = False
-        self.max_work_ms = DEFAULT_MAX_WORK_MS
-        self.compare_period_s = DEFAULT_COMPARE_PERIOD_S
+        self.settings = DEFAULT_SETTINGS
+        self.max_memory = DEFAULT_SETTINGS.max_memory
+        self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
         self.expired_keys = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
@@ -101,6 +93,13 @@ class Keyspace:
 
     def _new_database(self) -> Database:
         return Database(self.clock, self._ledger, self._journal, self.events)
+
+    def configure(self, settings: ClusterSettings) -> None:
+        """Replaces the settings, and reports them to the node if they differ."""
+        if settings != self.settings:
+            self.settings = settings
+            self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
+            self.events.add(SettingsChanged(settings))
 
     @property
     def size(self) -> int:
@@ -131,7 +130,7 @@ class Keyspace:
         """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
         if not self.max_memory:
             return LARGEST_VALUE_BYTES
-        is_fitted = self.is_max_memory_proposed and self.is_max_memory_fitted
+        is_fitted = self.settings.is_max_memory_proposed and self.settings.is_max_memory_fitted
         least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
         return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
 

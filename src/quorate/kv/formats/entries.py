@@ -11,7 +11,6 @@ import msgspec
 
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.argument_decoding import decode_arguments
-from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.protocol.replies import (
     NULL_ARRAY,
     OK,
@@ -121,17 +120,24 @@ _decode_call = msgspec.msgpack.Decoder(
 class SetMaxMemory(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10
 ):
-    """`CONFIG SET maxmemory`, from level 5 on; see `LoggedCommand` and `Keyspace.max_memory`."""
+    """`CONFIG SET maxmemory`, from level 5 on. From level 7 on nodes send `ChangeSettings`."""
 
     user: str
     size: Annotated[int, msgspec.Meta(ge=0)]
 
 
-class SetMaxWork(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11):
-    """`CONFIG SET max-work-ms`, from level 7 on; see `LoggedCommand` and `Keyspace.max_work_ms`."""
+class ChangeSettings(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11
+):
+    """`CONFIG SET`, from level 7 on. It changes all of its settings or none.
+
+    Attributes:
+        user: see `LoggedCommand`.
+        texts: the new values, by their names in `CLUSTER_SETTINGS`.
+    """
 
     user: str
-    time_ms: Annotated[int, msgspec.Meta(ge=LEAST_MAX_WORK_MS, le=GREATEST_MAX_WORK_MS)]
+    texts: dict[str, str]
 
 
 class ProposeMaxMemory(
@@ -151,20 +157,7 @@ class ProposeMaxMemory(
     is_fitted: bool = True
 
 
-GREATEST_COMPARE_PERIOD_S = 366 * 86_400
-
-
-class SetComparePeriod(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17
-):
-    """`CONFIG SET compare-period-s`, from level 7 on; see `LoggedCommand`."""
-
-    user: str
-    period_s: Annotated[int, msgspec.Meta(ge=0, le=GREATEST_COMPARE_PERIOD_S)]
-
-
-ChosenSetting = SetMaxMemory | SetMaxWork | SetComparePeriod
-Setting = ChosenSetting | ProposeMaxMemory
+SettingsChange = SetMaxMemory | ChangeSettings | ProposeMaxMemory
 
 
 class Failure(

@@ -5,22 +5,23 @@ from collections.abc import Iterator
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorate.kv.acl.users import Users
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S, Keyspace
+from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.list_value import List
 from quorate.kv.data.packing import unpack
 from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.set_value import Set
+from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
 from quorate.kv.errors import MalformedError
 from quorate.kv.long_strings import frozen
-from quorate.kv.work import DEFAULT_MAX_WORK_MS
 
 SECTION_BYTES = 64 * 1024
 """A section ends with the value that reaches this."""
@@ -40,16 +41,6 @@ _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
 _KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
 
 
-class SavedSettings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The attributes of a `Keyspace` that level 7 has added."""
-
-    max_work_ms: int = DEFAULT_MAX_WORK_MS
-    is_max_memory_chosen: bool = False
-    is_max_memory_proposed: bool = False
-    is_max_memory_fitted: bool = False
-    compare_period_s: int = DEFAULT_COMPARE_PERIOD_S
-
-
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A part of a snapshot. Each snapshot has at least one.
 
@@ -62,7 +53,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         users: in a section of their own, if they have ever changed.
         max_memory: in a section of its own, if there is a limit.
         script: a script or a library, each in a section of its own.
-        settings: in a section of their own, if they differ from the defaults.
+        settings: the other settings, in a section of their own, if they differ from the defaults.
     """
 
     max_value_bytes: int
@@ -73,7 +64,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     users: Users | None = None
     max_memory: int = 0
     script: SavedScript | Library | None = None
-    settings: SavedSettings | None = None
+    settings: ClusterSettings | None = None
 
 
 _NO_CHANGES = Changes()
@@ -81,15 +72,10 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(Section)
 
 
-def _changed_settings(keyspace: Keyspace) -> SavedSettings | None:
-    settings = SavedSettings(
-        keyspace.max_work_ms,
-        keyspace.is_max_memory_chosen,
-        keyspace.is_max_memory_proposed,
-        keyspace.is_max_memory_fitted,
-        keyspace.compare_period_s,
-    )
-    return None if settings == SavedSettings() else settings
+def _changed_settings(keyspace: Keyspace) -> ClusterSettings | None:
+    """Returns the settings without `max_memory`, which has had its own section since level 5."""
+    settings = replace(keyspace.settings, max_memory=0)
+    return None if settings == DEFAULT_SETTINGS else settings
 
 
 def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterator[bytes]:
@@ -197,13 +183,9 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         except (ValueError, OverflowError) as error:
             raise MalformedError(f"not a part of a collection: {error}") from error
     if contents.max_memory:
-        keyspace.max_memory = contents.max_memory
+        keyspace.configure(replace(keyspace.settings, max_memory=contents.max_memory))
     if contents.settings is not None:
-        keyspace.max_work_ms = contents.settings.max_work_ms
-        keyspace.is_max_memory_chosen = contents.settings.is_max_memory_chosen
-        keyspace.is_max_memory_proposed = contents.settings.is_max_memory_proposed
-        keyspace.is_max_memory_fitted = contents.settings.is_max_memory_fitted
-        keyspace.compare_period_s = contents.settings.compare_period_s
+        keyspace.configure(replace(contents.settings, max_memory=keyspace.max_memory))
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:

@@ -231,7 +231,7 @@ class Overview:
         """Describes the node as it is now."""
         figures = self.figures
         status = self.status(connections)
-        return NodeView(status, figures.databases, figures.data_bytes, figures.max_memory)
+        return NodeView(status, figures.databases, figures.data_bytes, figures.settings.max_memory)
 
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""
@@ -309,7 +309,7 @@ class Overview:
             election_timeout_ms=self._election_timeout_us // 1000,
             memory_bytes=info.memory_bytes,
             data_bytes=figures.data_bytes,
-            max_memory=figures.max_memory,
+            max_memory=figures.settings.max_memory,
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),

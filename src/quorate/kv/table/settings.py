@@ -1,0 +1,127 @@
+"""The settings that `CONFIG SET` changes for the whole cluster.
+
+A setting is an attribute of `ClusterSettings` and a row of `CLUSTER_SETTINGS`. The log holds its
+name and its value as text. So a value is parsed on the node that receives it, and again when the
+entry is applied, as the arguments of a command are.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from quorate.kv.data.settings import ClusterSettings
+from quorate.kv.errors import CommandError
+from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
+from quorate.protocol.integers import MAX_INTEGER, is_integer
+from quorate.protocol.levels import Since
+
+_GREATEST_COMPARE_PERIOD_S: Final = 366 * 86_400
+_UNITS: Final = {
+    b"": 1,
+    b"b": 1,
+    b"k": 10**3,
+    b"m": 10**6,
+    b"g": 10**9,
+    b"kb": 2**10,
+    b"mb": 2**20,
+    b"gb": 2**30,
+}
+_match_size: Final = re.compile(rb"([0-9]{1,19})([kmg]?b?)").fullmatch
+
+
+class ClusterSetting(NamedTuple):
+    """The definition of a setting.
+
+    Attributes:
+        attribute: the attribute of `ClusterSettings` that holds its value.
+        level: the feature level from which it can be changed.
+        parse: returns the value for a text, or raises `CommandError` with the reason alone.
+        show: returns the text for a value, which `parse` accepts.
+        is_shown_earlier: whether `CONFIG GET` shows its default at earlier levels.
+    """
+
+    attribute: str
+    level: int
+    parse: Callable[[bytes], Any]
+    show: Callable[[Any], str] = str
+    is_shown_earlier: bool = False
+
+
+def parse_between(least: int, most: int, text: bytes) -> int:
+    """Parses the value of a numeric setting."""
+    if not is_integer(text):
+        raise CommandError("argument couldn't be parsed into an integer")
+    if not least <= int(text) <= most:
+        raise CommandError(f"argument must be between {least} and {most} inclusive")
+    return int(text)
+
+
+def _parse_size(text: bytes) -> int:
+    found = _match_size(text.lower())
+    if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:
+        raise CommandError("argument must be a memory value")
+    return size
+
+
+CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
+    "compare-period-s": ClusterSetting(
+        "compare_period_s", Since.COMPARISON, partial(parse_between, 0, _GREATEST_COMPARE_PERIOD_S)
+    ),
+    "max-work-ms": ClusterSetting(
+        "max_work_ms",
+        Since.WORK_CEILING,
+        partial(parse_between, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS),
+    ),
+    "maxmemory": ClusterSetting("max_memory", Since.MAX_MEMORY, _parse_size, is_shown_earlier=True),
+}
+
+
+def shown_settings(settings: ClusterSettings, level: int) -> dict[str, str]:
+    """Returns the texts that `CONFIG GET` shows at a level, by name."""
+    return {
+        name: setting.show(getattr(settings, setting.attribute))
+        for name, setting in CLUSTER_SETTINGS.items()
+        if level >= setting.level or setting.is_shown_earlier
+    }
+
+
+def with_changes(
+    settings: ClusterSettings, texts: Mapping[str, str], level: int
+) -> ClusterSettings | None:
+    """Returns the settings after `CONFIG SET`; None if a name or a text is wrong at this level."""
+    values: dict[str, Any] = {}
+    for name, text in texts.items():
+        setting = CLUSTER_SETTINGS.get(name)
+        if setting is None or level < setting.level:
+            return None
+        try:
+            values[setting.attribute] = setting.parse(text.encode())
+        except CommandError:
+            return None
+    changed = replace(settings, **values)
+    if "max_memory" in values:
+        return with_chosen_limit(changed, changed.max_memory, level)
+    return changed
+
+
+def with_chosen_limit(settings: ClusterSettings, size: int, level: int) -> ClusterSettings:
+    """Returns the settings with a `maxmemory` that no default replaces."""
+    is_chosen = level >= Since.FITTED_MEMORY
+    return replace(
+        settings, max_memory=size, is_max_memory_chosen=is_chosen, is_max_memory_proposed=False
+    )
+
+
+def with_default_limit(
+    settings: ClusterSettings, size: int, *, is_fitted: bool
+) -> ClusterSettings | None:
+    """Returns the settings with a leader's default for `maxmemory`; None if a limit was chosen."""
+    is_of_earlier_level = settings.max_memory > 0 and not settings.is_max_memory_proposed
+    if settings.is_max_memory_chosen or is_of_earlier_level:
+        return None
+    return replace(
+        settings, max_memory=size, is_max_memory_proposed=True, is_max_memory_fitted=is_fitted
+    )
