@@ -148,6 +148,7 @@ class KeyValueMachine:
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
+            and not keyspace.notifier.classes
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
@@ -188,10 +189,12 @@ class KeyValueMachine:
         return self._execute(as_request(write), size)
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
-        """Whether a short write can reach no limit on work or memory; if so, counts it."""
+        """Whether a short write can reach no limit and publishes no event; if so, counts it."""
         if self._level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
+            return False
+        if self._keyspace.notifier.classes:
             return False
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True

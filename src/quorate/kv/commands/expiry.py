@@ -2,6 +2,7 @@
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.collection import Collection
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import Value
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
@@ -151,9 +152,10 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
         return 0
     _pay_for_change(context, value)
     if deadline_ms <= context.time_ms:
-        database.delete(key)
+        context.delete(key)
     else:
         database.set(key, value, deadline_ms)
+        context.notify(EventClass.GENERIC, b"expire", key)
     return 1
 
 
@@ -169,4 +171,5 @@ def persist(context: Context, key: bytes) -> Reply:
         return 0
     _pay_for_change(context, value)
     context.database.set(key, value)
+    context.notify(EventClass.GENERIC, b"persist", key)
     return 1

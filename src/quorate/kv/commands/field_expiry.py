@@ -8,6 +8,7 @@ from typing import Final
 from quorate.kv.commands.members import check_additions, pay_for_changes
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
@@ -157,6 +158,8 @@ def _expire(
             results.append(_REMOVED)
     if has_changed:
         context.database.update(key, fields)
+        event = b"hexpire" if deadline_ms > context.time_ms else b"hdel"
+        context.notify_removal(EventClass.HASH, event, key, fields)
     return results
 
 
@@ -215,4 +218,5 @@ def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
             fields.set_deadline(name, None)
         results.append(_CHANGED if old_ms > 0 else old_ms)
     context.database.update(key, fields)
+    context.notify(EventClass.HASH, b"hpersist", key)
     return results

@@ -21,6 +21,7 @@ from quorate.kv.commands.scanning import scan_members
 from quorate.kv.commands.strings.long_double import add, format_float, parse_float
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.hash_value import Hash
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
@@ -72,6 +73,13 @@ def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
     return growth
 
 
+def _free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) -> None:
+    """Frees a field that has expired, before it is set again."""
+    is_absent = fields.value_at(field, context.keyspace.clock.now_ms) is None
+    if is_absent and fields.pop(field) is not None:
+        context.notify(EventClass.HASH, b"hexpired", key)
+
+
 @HASHES.command(
     "HSET key field value [field value ...]",
     "write denyoom fast",
@@ -80,7 +88,7 @@ def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
 )
 def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
     length = checked_length(context, pairs)
-    fields, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
+    fields = context.collection(key, Hash)
     _prepare_pairs(context, fields, pairs, length)
     context.database.prepare_change(key, fields)
     added = 0
@@ -88,11 +96,11 @@ def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
         for position in range(0, len(part), 2):
             field = part[position]
             if fields.deadlines is not None:
-                if fields.value_at(field, now_ms) is None:
-                    fields.pop(field)
+                _free_if_expired(context, key, fields, field)
                 fields.set_deadline(field, None)
             added += fields.set(field, part[position + 1]) is None
     context.database.update(key, fields)
+    context.notify(EventClass.HASH, b"hset", key)
     return added
 
 
@@ -152,6 +160,8 @@ def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
             if fields.value_at(field, now_ms) is not None:
                 fields.pop(field)
     context.database.update(key, fields)
+    if len(fields) < before:
+        context.notify_removal(EventClass.HASH, b"hdel", key, fields)
     return before - len(fields)
 
 
@@ -176,18 +186,18 @@ def hstrlen(context: Context, key: bytes, field: bytes) -> Reply:
 # ---------------------------------------------------------------------- changes of one field
 
 
-def _store(context: Context, key: bytes, fields: Hash, field: bytes, value: bytes) -> None:
+def _store(
+    context: Context, key: bytes, fields: Hash, field: bytes, value: bytes, event: bytes
+) -> None:
     """Sets a field. One that exists keeps its time to live."""
     pair = [field, value]
     _prepare_pairs(context, fields, pair, checked_length(context, pair))
     context.database.prepare_change(key, fields)
-    if (
-        fields.deadlines is not None
-        and fields.value_at(field, context.keyspace.clock.now_ms) is None
-    ):
-        fields.pop(field)
+    if fields.deadlines is not None:
+        _free_if_expired(context, key, fields, field)
     fields.set(field, value)
     context.database.update(key, fields)
+    context.notify(EventClass.HASH, event, key)
 
 
 @_command(
@@ -199,7 +209,7 @@ def hsetnx(context: Context, key: bytes, field: bytes, value: bytes) -> Reply:
     fields = context.collection(key, Hash)
     if fields.value_at(field, context.keyspace.clock.now_ms) is not None:
         return 0
-    _store(context, key, fields, field, value)
+    _store(context, key, fields, field, value, b"hset")
     return 1
 
 
@@ -219,7 +229,7 @@ def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Rep
         raise CommandError("hash value is not an integer") from None
     if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
         raise CommandError("increment or decrement would overflow")
-    _store(context, key, fields, field, str(total).encode())
+    _store(context, key, fields, field, str(total).encode(), b"hincrby")
     return total
 
 
@@ -251,7 +261,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
     )
     total = format_float(add(before, increment))
     context.check_reply(len(total))
-    _store(context, key, fields, field, total)
+    _store(context, key, fields, field, total, b"hincrbyfloat")
     return total
 
 

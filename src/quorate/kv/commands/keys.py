@@ -25,6 +25,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.data.list_value import List
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.ranks import in_order
 from quorate.kv.data.values import String, copy_of, type_of
 from quorate.kv.errors import CommandError
@@ -82,11 +83,10 @@ def exists(context: Context, *keys: bytes) -> Reply:
     "DEL key [key ...]", "write", "Removes keys at one instant. Answers how many existed."
 )
 def del_(context: Context, *keys: bytes) -> Reply:
-    database = context.database
     context.spend(CHANGE_STEPS * len(keys))
     if len(keys) == 1:
-        return int(database.delete(keys[0]))
-    return sum(map(database.delete, _each(keys)))
+        return int(context.delete(keys[0]))
+    return sum(map(context.delete, _each(keys)))
 
 
 @KEYS.command("UNLINK key [key ...]", "write fast", "The same as `DEL`.", level=2)
@@ -139,7 +139,16 @@ def renamenx(context: Context, key: bytes, newkey: bytes) -> Reply:
 def _rename(context: Context, key: bytes, newkey: bytes) -> None:
     context.spend(_RENAME_STEPS)
     check_replacement(context, newkey, len(newkey) - len(key))
+    _report_replacement(context, context.database, newkey)
     context.database.rename(key, newkey)
+    context.notify(EventClass.GENERIC, b"rename_from", key)
+    context.notify(EventClass.GENERIC, b"rename_to", newkey)
+
+
+def _report_replacement(context: Context, database: Database, key: bytes) -> None:
+    """As in Redis, a key that `RENAME` or `COPY` is about to replace counts as new."""
+    if context.keyspace.notifier.classes and database.size_of(key) is not None:
+        context.notify(EventClass.NEW, b"new", key, database)
 
 
 def _other_database(context: Context, number: int) -> Database:
@@ -173,7 +182,9 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
         context.spend(_RENAME_STEPS + _COPIED_MEMBER_STEPS * len(value))
     size = (database.size_of(source) or 0) + len(destination) - len(source)
     context.check_growth(size - (other.size_of(destination) or 0))
+    _report_replacement(context, other, destination)
     other.set(destination, copy_of(value), database.deadline(source))
+    context.notify(EventClass.GENERIC, b"copy_to", destination, other)
     return 1
 
 
@@ -195,6 +206,8 @@ def move(context: Context, key: bytes, db: int) -> Reply:
     copied = len(value) if isinstance(value, String) else 0
     context.spend(_RENAME_STEPS + copied // COPIED_PER_STEP)
     context.database.move(key, other)
+    context.notify(EventClass.GENERIC, b"move_from", key)
+    context.notify(EventClass.GENERIC, b"move_to", key, other)
     return 1
 
 

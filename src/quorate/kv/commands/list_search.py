@@ -12,6 +12,7 @@ from quorate.kv.commands.lists import REPLACE_STEPS, check_elements, read_range
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.list_value import List
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
@@ -126,6 +127,7 @@ def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: by
     context.database.prepare_change(key, elements)
     elements.replace(found[0], found[0] + 1, [element, pivot] if is_before else [pivot, element])
     context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"linsert", key)
     return len(elements)
 
 
@@ -143,7 +145,8 @@ def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     removed, start, stop = len(found), min(found[0], found[-1]), max(found[0], found[-1]) + 1
     release(found)
     if removed == len(elements):
-        context.database.delete(key)
+        context.notify(EventClass.LIST, b"lrem", key)
+        context.delete(key)
         return removed
     context.spend(REPLACE_STEPS)
     span = read_range(context, elements, start, stop, _REWRITE_STEPS)
@@ -154,5 +157,6 @@ def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
     context.database.prepare_change(key, elements)
     elements.replace(start, stop, kept)
     context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lrem", key)
     release(kept)
     return removed

@@ -7,6 +7,7 @@ from typing import Final
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.list_value import List
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
@@ -99,6 +100,7 @@ def _add(
     context.database.prepare_change(key, elements)
     elements.push(new, is_left=is_left)
     context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lpush" if is_left else b"rpush", key)
     return len(elements)
 
 
@@ -180,6 +182,7 @@ def _drop(context: Context, key: bytes, elements: List, count: int, *, is_left: 
     context.database.prepare_change(key, elements)
     elements.drop(count, is_left=is_left)
     context.database.update(key, elements)
+    context.notify_removal(EventClass.LIST, b"lpop" if is_left else b"rpop", key, elements)
 
 
 @_command(
@@ -255,6 +258,7 @@ def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     context.database.prepare_change(key, elements)
     elements.replace(position, position + 1, [element])
     context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lset", key)
     return OK
 
 
@@ -295,6 +299,10 @@ def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
         elements.drop(dropped - start, is_left=False)
         elements.drop(start, is_left=True)
         context.database.update(key, elements)
+    if dropped or start < stop:  # as in Redis, also if nothing was dropped
+        context.notify(EventClass.LIST, b"ltrim", key)
+        if start == stop:
+            context.notify(EventClass.GENERIC, b"del", key)
     return OK
 
 

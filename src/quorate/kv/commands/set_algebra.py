@@ -16,6 +16,7 @@ from quorate.kv.commands.scanning import next_page
 from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.set_value import Set, in_reply_order
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
@@ -134,7 +135,7 @@ def _reply(context: Context, members: list[bytes]) -> Reply:
     return Shaped(Shape.SET, in_reply_order(checked(context, members)))
 
 
-def _store(context: Context, key: bytes, members: list[bytes]) -> int:
+def _store(context: Context, key: bytes, members: list[bytes], event: bytes) -> int:
     value, count, length = Set(), len(members), total_length(members)
     context.spend_always(_STORE_STEPS * count + length // HASHED_PER_STEP)
     check_replacement(context, key, value.size_for(count, length))
@@ -144,8 +145,9 @@ def _store(context: Context, key: bytes, members: list[bytes]) -> int:
                 value.add(member)
         release(members)
         context.database.set(key, value)
+        context.notify(EventClass.SET, event, key)
     elif context.database.get(key) is not None:
-        context.database.delete(key)
+        context.delete(key)
     return count
 
 
@@ -161,7 +163,8 @@ def sinter(context: Context, *keys: bytes) -> Reply:
     keys="w r",
 )
 def sinterstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
-    return _store(context, destination, _intersection(context, _sets(context, keys, destination)))
+    members = _intersection(context, _sets(context, keys, destination))
+    return _store(context, destination, members, b"sinterstore")
 
 
 @_command("SUNION key [key ...]", "readonly", "The members that any of the sets has.")
@@ -176,7 +179,8 @@ def sunion(context: Context, *keys: bytes) -> Reply:
     keys="w r",
 )
 def sunionstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
-    return _store(context, destination, _union(context, _sets(context, keys, destination)))
+    members = _union(context, _sets(context, keys, destination))
+    return _store(context, destination, members, b"sunionstore")
 
 
 @_command(
@@ -193,7 +197,8 @@ def sdiff(context: Context, *keys: bytes) -> Reply:
     keys="w r",
 )
 def sdiffstore(context: Context, destination: bytes, *keys: bytes) -> Reply:
-    return _store(context, destination, _difference(context, _sets(context, keys, destination)))
+    members = _difference(context, _sets(context, keys, destination))
+    return _store(context, destination, members, b"sdiffstore")
 
 
 def _parse_limit(options: tuple[bytes, ...]) -> int:

@@ -18,6 +18,7 @@ from quorate.kv.commands.members import (
 )
 from quorate.kv.commands.scanning import scan_members
 from quorate.kv.data.collection import total_length
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.set_value import Set
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
@@ -51,10 +52,13 @@ def _add(context: Context, key: bytes, value: Set, members: Sequence[bytes]) -> 
         for member in part:
             value.add(member)
     context.database.update(key, value)
+    context.notify(EventClass.SET, b"sadd", key)
     return len(value) - before
 
 
-def _remove(context: Context, key: bytes, value: Set, members: Sequence[bytes]) -> int:
+def _remove(
+    context: Context, key: bytes, value: Set, members: Sequence[bytes], event: bytes
+) -> int:
     """Removes members; returns how many existed."""
     context.spend_always(_CHANGE_STEPS * len(members))
     pay_for_changes(context, value, len(members), total_length(members))
@@ -66,6 +70,7 @@ def _remove(context: Context, key: bytes, value: Set, members: Sequence[bytes]) 
         for member in part:
             value.pop(member)
     context.database.update(key, value)
+    context.notify_removal(EventClass.SET, event, key, value)
     return before - len(value)
 
 
@@ -89,7 +94,7 @@ def sadd(context: Context, key: bytes, *members: bytes) -> Reply:
     "Removes members of a set, and the key with the last one. Answers how many existed.",
 )
 def srem(context: Context, key: bytes, *members: bytes) -> Reply:
-    return _remove(context, key, context.collection(key, Set), members)
+    return _remove(context, key, context.collection(key, Set), members, b"srem")
 
 
 @_command(
@@ -108,7 +113,7 @@ def smove(context: Context, source: bytes, destination: bytes, member: bytes) ->
     if source != destination:
         context.spend(_CHANGE_STEPS)
         pay_for_changes(context, target, 1, len(member))
-        _remove(context, source, origin, [member])
+        _remove(context, source, origin, [member], b"srem")
         _add(context, destination, target, [member])
     return 1
 
@@ -126,10 +131,11 @@ def spop(context: Context, key: bytes, *counts: bytes) -> Reply:
     value = context.collection(key, Set)
     members = checked(context, random_members(context, value, count))
     if 0 < len(value) <= count:
-        context.database.delete(key)
+        context.notify(EventClass.SET, b"spop", key)
+        context.delete(key)
     else:
         context.spend(_RANKED_STEPS * len(members))
-        _remove(context, key, value, members)
+        _remove(context, key, value, members, b"spop")
     if counts:
         return Shaped(Shape.SET, members)
     return members[0] if members else None

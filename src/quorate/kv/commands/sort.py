@@ -14,6 +14,7 @@ from quorate.kv.commands.sorted_sets.results import members_of, read_entries
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.list_value import List
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
@@ -100,7 +101,7 @@ def _sort(context: Context, key: bytes, options: SortOptions) -> Reply:
     if results:
         _store(context, options.destination, results, size)
     elif context.database.get(options.destination) is not None:
-        context.database.delete(options.destination)
+        context.delete(options.destination)
     return len(results)
 
 
@@ -148,6 +149,7 @@ def _store(context: Context, destination: bytes, results: list[bytes | None], si
                 pause_point()
         stored.push(elements, is_left=False)
     context.database.set(destination, stored)
+    context.notify(EventClass.LIST, b"sortstore", destination)
 
 
 def _select(context: Context, key: bytes, options: SortOptions) -> list[bytes]:

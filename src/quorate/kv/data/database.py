@@ -21,6 +21,7 @@ from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
+from quorate.kv.data.notifier import EventClass, Notifier
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
@@ -70,6 +71,7 @@ class Database:
         ledger: shared by all databases.
         journal: shared by all databases.
         events: shared by all databases.
+        notifier: shared by all databases.
 
     Attributes:
         changes: when its keys changed last.
@@ -85,6 +87,7 @@ class Database:
         "_journal",
         "_ledger",
         "_mean_ttl_ms",
+        "_notifier",
         "_recorded",
         "_values",
         "_walk",
@@ -93,8 +96,16 @@ class Database:
         "size",
     )
 
-    def __init__(self, clock: Clock, ledger: Ledger, journal: Journal, events: EventStream) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        ledger: Ledger,
+        journal: Journal,
+        events: EventStream,
+        notifier: Notifier,
+    ) -> None:
         self._events = events
+        self._notifier = notifier
         self._journal = journal
         self._recorded: KeyRecords | None = None
         self.changes = Changes()
@@ -150,6 +161,8 @@ class Database:
         key_hash = crc32(key)
         self.changes.of_some[key_hash >> CHANGE_SHIFT] = self._clock.index
         self._events.key_changed(key)
+        if self._notifier.classes:
+            self._report_if_new(key, value)
         if type(value) is not bytes:
             self._replace(key, self._values.get(key), value, deadline_ms)
             return
@@ -183,11 +196,30 @@ class Database:
             self.delete(key)
             return
         self._note_change(key)
+        if self._notifier.classes:
+            self._report_if_new(key, value)
         old = self._values.get(key)
         if type(old) is Expiring and (old.value is value or self._exists(old)):
             self._replace(key, old, value, old.deadline_ms)
         else:
             self._replace(key, old, value, None)
+
+    def _report_if_new(self, key: bytes, value: Value) -> None:
+        """Reports the key-space events that precede the storing of a value."""
+        old = self._values.get(key)
+        if old is not None:
+            if self._exists(old) or (isinstance(value, Hash) and with_deadline(old)[0] is value):
+                return  # a hash can lose its last living field by the present change
+            self._report_expiry(key, old)
+        self._notifier.notify(EventClass.NEW, b"new", key, self)
+
+    def _report_expiry(self, key: bytes, old: Stored) -> None:
+        """Reports that a key is freed which has expired, or all of whose fields have."""
+        if type(old) is Expiring and old.deadline_ms <= self._clock.now_ms:
+            self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
+        else:
+            self._notifier.notify(EventClass.HASH, b"hexpired", key, self)
+            self._notifier.notify(EventClass.GENERIC, b"del", key, self)
 
     def _replace(
         self, key: bytes, old: Stored | None, value: Kept, deadline_ms: int | None
@@ -229,6 +261,8 @@ class Database:
             return False
         self._events.key_changed(key)
         existed = self._exists(old)
+        if not existed:
+            self._report_expiry(key, old)
         self._forget(key, old)
         return existed
 
@@ -532,6 +566,7 @@ class Database:
                 self.prepare_change(key, fields)
                 freed += fields.free_expired(now_ms, count - freed)
                 self.update(key, fields)
+                self._notifier.notify(EventClass.HASH, b"hexpired", key, self)
         return freed
 
     def free_expired(self, count: int) -> int:
@@ -548,6 +583,7 @@ class Database:
                 if (old := self._values.pop(key)) is not None:
                     self._uncount(key, old)
                     self._events.key_changed(key)
+                    self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
                     leftovers.append((deadline, key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
                 self._ledger.free_later(leftovers, size - self.size)

@@ -92,7 +92,7 @@ class Keyspace:
         self.databases = [self._new_database() for _ in range(DATABASES)]
 
     def _new_database(self) -> Database:
-        return Database(self.clock, self._ledger, self._journal, self.events)
+        return Database(self.clock, self._ledger, self._journal, self.events, self.notifier)
 
     def configure(self, settings: ClusterSettings) -> None:
         """Replaces the settings, and reports them to the node if they differ."""

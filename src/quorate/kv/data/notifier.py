@@ -2,8 +2,6 @@
 
 from typing import Final
 
-from quorate.kv.data.database import Database
-
 
 class EventClass:
     """The classes of key-space events, as bits of `notify-keyspace-events`."""
@@ -30,5 +28,5 @@ class Notifier:
     def __init__(self) -> None:
         self.classes = 0
 
-    def notify(self, event_class: int, event: bytes, key: bytes, database: Database) -> None:
+    def notify(self, event_class: int, event: bytes, key: bytes, database: object) -> None:
         """Reports a change that was made. It never fails."""

@@ -4,16 +4,18 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from quorate.kv.data.collection import Collection
+from quorate.kv.data.database import Database
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, NoRoomError
 from quorate.kv.table.syntax import Options
-from quorate.kv.work import FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
+from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 STEPS_PER_PAUSE: Final = 5_000
+_EVENT_STEPS: Final = 30
 _LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 CollectionT = TypeVar("CollectionT", bound=Collection)
 _MASK = 2**64 - 1
@@ -167,14 +169,20 @@ class Context:
             limit = self.max_reply_bytes
             raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")
 
-    def notify(self, event_class: int, event: bytes, key: bytes) -> None:
-        """Reports a change of a key as a key-space event, after the change. It never fails.
+    def notify(
+        self, event_class: int, event: bytes, key: bytes, database: Database | None = None
+    ) -> None:
+        """Reports a change of a key, by default in the selected database, as a key-space event.
 
-        The database itself reports `new` and `expired`.
+        Call it once the command can no longer fail: its work is counted, but never refused. The
+        database itself reports `new` and `expired`, and this price covers them.
         """
         notifier = self.keyspace.notifier
         if notifier.classes:
-            notifier.notify(event_class, event, key, self.database)
+            self.steps += _EVENT_STEPS + len(key) // COPIED_PER_STEP
+            notifier.notify(
+                event_class, event, key, self.database if database is None else database
+            )
 
     def notify_removal(self, event_class: int, event: bytes, key: bytes, value: Collection) -> None:
         """Reports that members were removed from a collection, and `del` if none is left."""
@@ -182,6 +190,13 @@ class Context:
             self.notify(event_class, event, key)
             if not len(value):
                 self.notify(EventClass.GENERIC, b"del", key)
+
+    def delete(self, key: bytes) -> bool:
+        """Removes a key, and reports `del` if it existed. Returns whether it did."""
+        existed = self.database.delete(key)
+        if existed:
+            self.notify(EventClass.GENERIC, b"del", key)
+        return existed
 
     def random(self) -> Random:
         """Returns random numbers that are the same on every node; to be called once."""

@@ -103,7 +103,8 @@ def _matches(context: Context, positions: SortedSet, area: Area) -> Iterator[_Ma
                 yield distance_m, member_of(entry), score
 
 
-def _run(context: Context, search: Search) -> Reply:
+def _run(context: Context, search: Search, event: bytes = b"georadiusstore") -> Reply:
+    """Returns the matches, or stores them and reports this key-space event."""
     takes_any = b"ANY" in search.given
     matches = _matches(
         context, search.positions, Area(search.centre, search.lengths, search.unit_m)
@@ -122,7 +123,7 @@ def _run(context: Context, search: Search) -> Reply:
         member: distance_m / search.unit_m if search.stores_distances else score
         for distance_m, member, score in _taken(found)
     }
-    return store(context, search.destination, entries_of(scores))
+    return store(context, search.destination, entries_of(scores), event)
 
 
 def _first_by_distance(
@@ -194,7 +195,7 @@ def geosearch(context: Context, key: bytes, *arguments: bytes) -> Reply:
 def geosearchstore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
     search = _search_in(context, source, arguments, destination)
     search.parse("GEOSEARCHSTORE", SEARCH_STORE_OPTIONS, arguments)
-    return _run(context, search)
+    return _run(context, search, b"geosearchstore")
 
 
 # ---------------------------------------------------------------------- the older forms

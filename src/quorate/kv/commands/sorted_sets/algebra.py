@@ -58,7 +58,7 @@ class _Combination:
 
     Args:
         context: the command's context.
-        name: the command's name, for errors.
+        name: the command's name, for errors and as its key-space event.
         arguments: the number of keys, the keys, then options.
         allowed: the names of its options.
         destination: the key for the result; None if the result is the reply.
@@ -79,6 +79,7 @@ class _Combination:
             raise syntax_error()
         context.spend_always(len(arguments) * KEY_STEPS)
         self._context = context
+        self._name = name
         self._destination = destination
         self._result: _Scores = Keyed()
         self._inputs = Inputs(context, arguments[1 : count + 1], destination, may_be_sorted=True)
@@ -222,7 +223,7 @@ class _Combination:
         check_replacement(self._context, destination, size)  # before the entries take their memory
         entries = self._entries(result)
         result.release()
-        return store(self._context, destination, entries)
+        return store(self._context, destination, entries, self._name.encode())
 
     def _entries(self, result: _Scores) -> list[bytes]:
         self._context.spend(result.content_bytes // _SORTED_PER_STEP)

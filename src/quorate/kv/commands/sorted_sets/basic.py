@@ -20,6 +20,7 @@ from quorate.kv.commands.sorted_sets.results import (
     pairs_of,
 )
 from quorate.kv.data.collection import total_length
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
@@ -76,6 +77,7 @@ def zadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     release(members)
     if changed:
         context.database.update(key, value)
+        context.notify(EventClass.SORTED_SET, b"zadd", key)
     return changed if options & _CH else len(value) - before
 
 
@@ -141,6 +143,7 @@ def _increment(
         context.database.prepare_change(key, value)
         value.set(member, score)
         context.database.update(key, value)
+        context.notify(EventClass.SORTED_SET, b"zincr", key)
     return score
 
 
@@ -171,6 +174,7 @@ def zrem(context: Context, key: bytes, *members: bytes) -> Reply:
         for member in part:
             value.pop(member)
     context.database.update(key, value)
+    context.notify_removal(EventClass.SORTED_SET, b"zrem", key, value)
     return before - len(value)
 
 

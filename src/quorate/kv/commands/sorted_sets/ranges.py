@@ -112,7 +112,7 @@ class _Range:
 )
 def zrangestore(context: Context, destination: bytes, source: bytes, *arguments: bytes) -> Reply:
     entries = _Range(arguments, is_stored=True).entries(context, source, STORE_STEPS)
-    return store(context, destination, entries)
+    return store(context, destination, entries, b"zrangestore")
 
 
 @_command(

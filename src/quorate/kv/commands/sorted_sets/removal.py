@@ -7,6 +7,7 @@ from quorate.kv.commands.members import pay_for_changes
 from quorate.kv.commands.sorted_sets.bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
 from quorate.kv.commands.sorted_sets.results import SCORED_STEPS, read_entries, with_scores
 from quorate.kv.data.collection import total_length
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.sorted_value import SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
@@ -21,24 +22,28 @@ _REMOVE_STEPS: Final = 9
 _KEY_STEPS: Final = 5
 
 
-def _remove(context: Context, key: bytes, value: SortedSet, start: int, stop: int) -> None:
+def _remove(
+    context: Context, key: bytes, value: SortedSet, start: int, stop: int, event: bytes
+) -> None:
     if start == stop:
         return
     if stop - start == len(value):
-        context.database.delete(key)
+        context.notify(EventClass.SORTED_SET, event, key)
+        context.delete(key)
         return
     entries = read_entries(context, value, start, stop, _REMOVE_STEPS)
     pay_for_changes(context, value, len(entries), total_length(entries))
     context.database.prepare_change(key, value)
     value.remove_entries(start, entries)
     context.database.update(key, value)
+    context.notify(EventClass.SORTED_SET, event, key)
     release(entries)
 
 
-def _remove_range(context: Context, key: bytes, bounds: Bounds) -> int:
+def _remove_range(context: Context, key: bytes, bounds: Bounds, event: bytes) -> int:
     value = context.collection(key, SortedSet)
     start, stop = bounds.find(context, value)
-    _remove(context, key, value, start, stop)
+    _remove(context, key, value, start, stop, event)
     return stop - start
 
 
@@ -48,7 +53,7 @@ def _remove_range(context: Context, key: bytes, bounds: Bounds) -> int:
     "Removes the members between two ranks. Answers how many.",
 )
 def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
-    return _remove_range(context, key, RankBounds(first, last))
+    return _remove_range(context, key, RankBounds(first, last), b"zremrangebyrank")
 
 
 @_command(
@@ -57,7 +62,7 @@ def zremrangebyrank(context: Context, key: bytes, first: bytes, last: bytes) -> 
     "Removes the members between two scores. Answers how many.",
 )
 def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
-    return _remove_range(context, key, ScoreBounds(low, high))
+    return _remove_range(context, key, ScoreBounds(low, high), b"zremrangebyscore")
 
 
 @_command(
@@ -66,7 +71,7 @@ def zremrangebyscore(context: Context, key: bytes, low: bytes, high: bytes) -> R
     "Removes the members between two strings, if all scores are equal. Answers how many.",
 )
 def zremrangebylex(context: Context, key: bytes, low: bytes, high: bytes) -> Reply:
-    return _remove_range(context, key, MemberBounds(low, high))
+    return _remove_range(context, key, MemberBounds(low, high), b"zremrangebylex")
 
 
 def _pop(context: Context, key: bytes, count: int, *, is_lowest: bool) -> list[bytes]:
@@ -78,7 +83,7 @@ def _pop(context: Context, key: bytes, count: int, *, is_lowest: bool) -> list[b
     start = 0 if is_lowest else len(value) - count
     entries = read_entries(context, value, start, start + count, SCORED_STEPS)
     context.check_reply(total_length(entries))
-    _remove(context, key, value, start, start + count)
+    _remove(context, key, value, start, start + count, b"zpopmin" if is_lowest else b"zpopmax")
     if not is_lowest:
         entries.reverse()
     return entries

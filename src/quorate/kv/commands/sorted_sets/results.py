@@ -5,6 +5,7 @@ from typing import Final
 
 from quorate.kv.commands.members import check_replacement
 from quorate.kv.data.collection import total_length
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
@@ -70,7 +71,7 @@ def reply_of(context: Context, entries: list[bytes], *, has_scores: bool) -> Rep
     return members_of(entries)
 
 
-def store(context: Context, destination: bytes, entries: list[bytes]) -> int:
+def store(context: Context, destination: bytes, entries: list[bytes], event: bytes) -> int:
     """Replaces a key by a sorted set, and returns its length. Consumes the list.
 
     The caller spends `STORE_STEPS` for each entry.
@@ -82,6 +83,7 @@ def store(context: Context, destination: bytes, entries: list[bytes]) -> int:
         result.load(entries)
         release(entries)
         context.database.set(destination, result)
+        context.notify(EventClass.SORTED_SET, event, destination)
     elif context.database.get(destination) is not None:
-        context.database.delete(destination)
+        context.delete(destination)
     return count

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.commands.members import check_replacement
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.values import Growing, String, wrong_type
 from quorate.kv.errors import CommandError
@@ -107,13 +108,23 @@ def lengthened(
     return context.database.growing(key, length, parts)
 
 
-def _set(context: Context, key: bytes, value: bytes, deadline_ms: int | None = None) -> Reply:
+def _set(
+    context: Context,
+    key: bytes,
+    value: bytes,
+    deadline_ms: int | None = None,
+    *,
+    is_deadline_kept: bool = False,
+) -> Reply:
     if len(value) > context.keyspace.max_value_bytes:
         raise context.keyspace.too_long()
     if deadline_ms is not None:
         context.spend(DEADLINE_STEPS)
     check_room(context, key, len(value))
     context.database.set(key, value, deadline_ms)
+    context.notify(EventClass.STRING, b"set", key)
+    if deadline_ms is not None and not is_deadline_kept:
+        context.notify(EventClass.GENERIC, b"expire", key)
     return OK
 
 
@@ -181,7 +192,7 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
     if refusal not in options and (not compares or previous == options["IFEQ"]):
         if "KEEPTTL" in options and old is not None:
             deadline_ms = database.deadline(key)
-        _set(context, key, value, deadline_ms)
+        _set(context, key, value, deadline_ms, is_deadline_kept="KEEPTTL" in options)
     elif "GET" not in options:
         return None
     if "GET" not in options:
@@ -231,6 +242,7 @@ def mset(context: Context, *pairs: bytes) -> Reply:
     for number in range(count):
         _pause_at(number)
         database.set(pairs[2 * number], pairs[2 * number + 1])
+        context.notify(EventClass.STRING, b"set", pairs[2 * number])
     return OK
 
 
@@ -258,7 +270,9 @@ def append(context: Context, key: bytes, value: bytes) -> Reply:
     if length > context.keyspace.max_value_bytes:
         raise context.keyspace.too_long()
     check_room(context, key, length)
-    return context.database.append(key, value)
+    context.database.append(key, value)
+    context.notify(EventClass.STRING, b"append", key)
+    return length
 
 
 @STRINGS.command(
@@ -345,7 +359,7 @@ def getdel(context: Context, key: bytes) -> Reply:
     old = _string_to_answer(context, key)
     if old is None:
         return None
-    context.database.delete(key)
+    context.delete(key)
     return frozen(old)
 
 
@@ -367,9 +381,12 @@ def getex(context: Context, key: bytes) -> Reply:
         context.spend(DEADLINE_STEPS)
     reply = frozen(value)
     if deadline_ms is not None and deadline_ms <= context.time_ms:
-        database.delete(key)
+        context.delete(key)
     elif options:
+        had_deadline = database.deadline(key) is not None
         database.set(key, value, deadline_ms)
+        if deadline_ms is not None or had_deadline:
+            context.notify(EventClass.GENERIC, b"expire" if deadline_ms else b"persist", key)
     return reply
 
 
@@ -413,4 +430,5 @@ def setrange(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply
     stop = start + len(value)
     string = lengthened(context, key, old, stop, [(start, stop)])
     string[start:stop] = value
+    context.notify(EventClass.STRING, b"setrange", key)
     return len(string)

@@ -6,6 +6,7 @@ import msgspec
 
 from quorate.kv.commands.strings.basic import lengthened, string_in
 from quorate.kv.commands.strings.bits import parse_offset
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps
 from quorate.kv.parts import release
@@ -121,19 +122,21 @@ def _parse(context: Context, arguments: tuple[bytes, ...]) -> Iterator[_Operatio
         yield _Operation(name, field, overflow, number)
 
 
-def _execute(string: bytearray, operation: _Operation) -> int | None:
-    """Executes a write; returns its reply."""
+def _execute(string: bytearray, operation: _Operation) -> tuple[int | None, bool]:
+    """Executes an operation; returns its reply, and whether the string has changed."""
     field, number = operation.field, operation.number
     old = field.read(string)
+    if operation.name == b"GET":
+        return old, False
     if operation.name == b"INCRBY":
         number += old
     elif field.least == 0:
         number &= 2**64 - 1
     new = field.fit(number, operation.overflow)
     if new is None:
-        return None
+        return None, False
     field.write(string, new)
-    return new if operation.name == b"INCRBY" else old
+    return new if operation.name == b"INCRBY" else old, new != old
 
 
 def _each(operations: list[_Operation]) -> Iterator[_Operation]:
@@ -165,17 +168,20 @@ def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
     if not end:
         return [each.field.read(value or b"") for each in _each(operations)]
     length = -(-end // 8)
+    has_changed = length > len(value or b"")
     lengthened(context, key, value, length, [(0, 0)])  # an undo has to know the old length
     replies: list[int | None] = []
     for part in in_parts(operations, _OPERATIONS_PER_PART):
         fields = [each.field for each in part if each.name != b"GET"]
         written = [(field.start // 8, -(-field.end // 8)) for field in fields]
         string = context.database.growing(key, length, written)
-        replies += [
-            each.field.read(string) if each.name == b"GET" else _execute(string, each)
-            for each in part
-        ]
+        for each in part:
+            reply, is_change = _execute(string, each)
+            replies.append(reply)
+            has_changed |= is_change
     release(operations)
+    if has_changed:
+        context.notify(EventClass.STRING, b"setbit", key)
     return replies
 
 

@@ -11,6 +11,7 @@ from quorate.kv.commands.strings.basic import (
     string_in,
     strings_in,
 )
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.long_strings import joined
@@ -76,11 +77,13 @@ def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
     position, mask = _byte_and_mask(context, offset)
     if value not in {b"0", b"1"}:
         raise CommandError("bit is not an integer or out of range")
-    string = lengthened(
-        context, key, string_in(context, key), position + 1, [(position, position + 1)]
-    )
+    before = string_in(context, key)
+    grows = position >= len(before or b"")
+    string = lengthened(context, key, before, position + 1, [(position, position + 1)])
     old = string[position]
     string[position] = old | mask if value == b"1" else old & ~mask
+    if grows or string[position] != old:
+        context.notify(EventClass.STRING, b"setbit", key)
     return int(old & mask > 0)
 
 
@@ -189,12 +192,13 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
     caps.check_bits(context, size)
     prices.spend_on_bitop(context, size, padded=length * (len(keys) - 1))
     if not length:
-        context.database.delete(destination)
+        context.delete(destination)
         return 0
     check_room(context, destination, length)
     if name == b"AND" and len(values) < len(keys):
         values = []
     context.database.set(destination, joined(_combined(name, values, length), length))
+    context.notify(EventClass.STRING, b"set", destination)
     return length
 
 

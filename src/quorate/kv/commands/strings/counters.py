@@ -4,6 +4,7 @@ from typing import Final
 
 from quorate.kv.commands.strings.basic import check_room, string_in
 from quorate.kv.commands.strings.long_double import LONGEST_FLOAT, add, format_float, parse_float
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
@@ -32,6 +33,7 @@ def _add(context: Context, key: bytes, increment: int) -> int:
     if old is None:
         check_room(context, key, _LONGEST_INTEGER)
     database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
+    context.notify(EventClass.STRING, b"incrby", key)
     return total
 
 
@@ -96,4 +98,5 @@ def incrbyfloat(context: Context, key: bytes, number: bytes) -> Reply:
     total = format_float(add(before, parse_float(number)))
     check_room(context, key, len(total))
     database.set(key, total, None if old is None else database.deadline(key))
+    context.notify(EventClass.STRING, b"incrbyfloat", key)
     return total

@@ -18,6 +18,7 @@ from quorate.kv.commands.strings.hyperloglog_format import (
     is_dense,
     raise_rank,
 )
+from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -52,6 +53,7 @@ def _store(context: Context, key: bytes, string: bytes) -> None:
     check_room(context, key, len(string))
     database = context.database
     database.set(key, string, None if database.get(key) is None else database.deadline(key))
+    context.notify(EventClass.STRING, b"pfadd", key)
 
 
 def _union_of(context: Context, keys: tuple[bytes, ...]) -> tuple[bytes, bool]:
@@ -91,6 +93,7 @@ def _add_to_dense(context: Context, key: bytes, old: String, elements: tuple[byt
         for changes in in_parts([*higher.items()]):
             for register, rank in changes:
                 raise_rank(string, register, rank)
+        context.notify(EventClass.STRING, b"pfadd", key)
     return bool(higher)
 
 
