@@ -113,8 +113,8 @@ def new_data_reuses_old_sessions(patches):
     """A node has the session id of the former node with its number."""
     init = OwnSession.__init__
 
-    def by_number(self, node, boot, limits, *_, **__):
-        init(self, node, boot, limits)
+    def by_number(self, node, boot, limits, *_, encode_reply, **__):
+        init(self, node, boot, limits, encode_reply=encode_reply)
 
     patches.setattr(OwnSession, "__init__", by_number)
 

@@ -59,6 +59,7 @@ class Gateway:
     Attributes:
         meter: measures the node's commands.
         interest: the keys on which its clients depend.
+        node_writes: takes the writes of the node that are never abandoned.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -87,6 +88,7 @@ class Gateway:
         self._reported_at = 0
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode
         self._pending = PendingRequests(replica, own_session, limits, self._memory)
+        self.node_writes = self._pending.node_writes
         self._timeouts = Timeouts(self._pending, replica, limits)
         self._known = node.logins.known
         self._waits = WaitList()
@@ -273,7 +275,7 @@ class Gateway:
         """Whether every request is answered and every reply was passed to the driver."""
         if self._active or self._reporter.is_paused or self._pending.unanswered:
             return False
-        if self._reads.needs_state or self._reads.wanting_room:
+        if self._reads.needs_state or self._reads.wanting_room or self.node_writes.unanswered:
             return False
         return not any(connection.unread for connection in self._connections.values())
 

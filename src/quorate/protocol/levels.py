@@ -65,6 +65,8 @@ class Since:
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7
     """A snapshot holds a long string in parts."""
+    NODE_WRITES: Final = 7
+    """A node opens a second session, for writes of its own."""
     DATE_CORRECTION: Final = 7
     """An operator can correct the cluster's Unix time."""
     COMPARISON: Final = 7

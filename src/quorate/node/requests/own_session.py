@@ -34,6 +34,7 @@ from quorate.wire.resp_reply import RespVersion
 _MAX_SUBMISSION_BYTES = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
+_SIBLING_BIT = 1 << 62
 
 
 EncodeReply = Callable[[bytes, RespVersion], bytes]
@@ -87,6 +88,21 @@ class OwnSession:
     def session(self) -> int | None:
         """The id of the session; None if it is not open."""
         return self._session
+
+    def sibling(self, encode_reply: EncodeReply) -> "OwnSession":
+        """Returns a second session of this node, with an owner of its own."""
+        other = OwnSession(NodeId(0), 0, self._limits, encode_reply=encode_reply)
+        other._owner = self._owner ^ _SIBLING_BIT
+        other._incarnation = self._incarnation
+        return other
+
+    def replace_if_idle(self, now: int) -> None:
+        """Lets the next write open a new session if this one, unused for long, may have expired.
+
+        Without this, that write would end as `UNKNOWN`. No write may be unanswered.
+        """
+        if self._session is not None and now - self._used_at >= self._limits.session_keepalive_us:
+            self._expire()
 
     def add(self, write: PendingWrite) -> None:
         """Queues writes of a connection."""
@@ -220,6 +236,12 @@ class OwnSession:
             # Only the first can be acknowledged at once; later ones may still be submitted.
             never_executed = write.submissions == 0 and write is self._outstanding[0]
         self._settle_rest(write, refusal if never_executed else UNKNOWN)
+        self._pop_answered()
+
+    def abandon_all(self) -> None:
+        """Settles every write with `UNKNOWN`."""
+        for write in (*self._outstanding, *self._queued):
+            self._settle_rest(write, UNKNOWN)
         self._pop_answered()
 
     def take_settled(self) -> list[ReplySlot]:

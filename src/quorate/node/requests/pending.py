@@ -24,6 +24,7 @@ from quorate.node.connections.requests import (
     Write,
 )
 from quorate.node.limits import NodeLimits
+from quorate.node.requests.node_writes import NodeWrites
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.reads_with_writes import ReadsWithWrites
 from quorate.node.requests.records import PendingRead, PendingRelay, PendingWrite
@@ -31,6 +32,7 @@ from quorate.node.requests.relayed import Relays
 from quorate.node.requests.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.requests.session_requests import PendingOperation, SessionOperations
 from quorate.node.requests.slow_writes import SlowWrites
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import (
@@ -64,6 +66,7 @@ class PendingRequests:
     Attributes:
         unanswered: the requests by slot, in the order of their deadlines. The value is None while
             a request is in its backlog.
+        node_writes: the writes of the node that are never abandoned.
         slow_writes: bounds the requests that may take long.
         refusal: the answer to all requests while this node cannot serve.
         is_busy: whether long commands keep the node busy.
@@ -88,6 +91,7 @@ class PendingRequests:
         self._own_session = own_session
         self._limits = limits
         self._memory = memory
+        self.node_writes = NodeWrites(own_session, self._no_client())
         self._operations = SessionOperations(limits)
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
@@ -98,6 +102,7 @@ class PendingRequests:
         self._joinable: PendingWrite | None = None
         self._needs_commit_index = False
         self._can_submit = False
+        self._has_leader = False
 
     def is_quiet(self, now: int, *, can_submit: bool) -> bool:
         """Whether everything is answered, and this node's own session needs nothing either.
@@ -107,6 +112,8 @@ class PendingRequests:
             can_submit: whether there is a leader. `submit` has to run after each change.
         """
         if self.unanswered or self._new_reads or can_submit != self._can_submit:
+            return False
+        if self.node_writes.unanswered:
             return False
         due = self._own_session.deadline()
         return due is None or now < due
@@ -149,9 +156,12 @@ class PendingRequests:
 
     def add_own(self, command: bytes, now: int) -> ReplySlot:
         """Begins a write of the node itself, as if from a client that has disconnected."""
+        return self.add(self._no_client(), Write(command), size=0, now=now)
+
+    def _no_client(self) -> Connection:
         connection = Connection(0, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
-        return self.add(connection, Write(command), size=0, now=now)
+        return connection
 
     def add_first(self, command: bytes, now: int) -> ReplySlot:
         """Begins a write of the node itself, ahead of the writes that wait to be submitted."""
@@ -330,13 +340,29 @@ class PendingRequests:
                 ticket = next(self._tickets)
                 self._operations.submitted(ticket, pending)
                 self._replica.submit(ticket, pending.operation)
+        self._has_leader = can_submit
+        if self._may_submit_node_writes:
+            for attempt, operation in self.node_writes.session.take_submissions(now):
+                ticket = next(self._tickets)
+                self.node_writes.session.submitted(ticket, attempt)
+                self._replica.submit(ticket, operation)
         return bool(reads)
+
+    @property
+    def _may_submit_node_writes(self) -> bool:
+        """A refusal does not stop them: they may restore what a client has left behind."""
+        return (
+            bool(self.node_writes.unanswered)
+            and self._has_leader
+            and self._replica.state.level >= Since.NODE_WRITES
+        )
 
     def retry_deadline(self) -> int | None:
         """Returns when `submit` has something to repeat."""
+        due = self.node_writes.session.deadline() if self._may_submit_node_writes else None
         if not self._can_submit:
-            return None
-        return earliest(self._own_session.deadline(), self._operations.deadline())
+            return due
+        return earliest(due, earliest(self._own_session.deadline(), self._operations.deadline()))
 
     def take_relays(self) -> list[tuple[int, RelayedCommand]]:
         """Returns the commands to pass on to other members, each with its ticket."""
@@ -354,8 +380,11 @@ class PendingRequests:
             self._take_outcome(report, now)
 
     def _take_outcome(self, outcome: Outcome, now: int) -> None:
-        is_own = self._own_session.has_submitted(outcome.ticket)
-        sender: OwnSession | SessionOperations = self._own_session if is_own else self._operations
+        sender: OwnSession | SessionOperations = self._operations
+        if self._own_session.has_submitted(outcome.ticket):
+            sender = self._own_session
+        elif self.node_writes.session.has_submitted(outcome.ticket):
+            sender = self.node_writes.session
         match outcome:
             case Completed():
                 sender.completed(outcome, now)
@@ -363,6 +392,8 @@ class PendingRequests:
                 sender.not_proposed(outcome.ticket, now)
             case Interrupted():
                 sender.interrupted(outcome.ticket, now)
+        if sender is self.node_writes.session:
+            self.node_writes.report_outcomes(now)
 
     def _read_ready(self, ticket: int) -> None:
         """Lets a read be answered as soon as its reply can be sent."""

@@ -1,0 +1,83 @@
+"""Writes that parts of the node make on their own behalf, and that are never abandoned.
+
+A write of a client times out, and its reply is then lost. That will not do for a pop whose element
+has to be put back, or for a count that the cluster has to learn. Such writes use a second session
+of the node, so that they hold up no client while they are repeated.
+
+The session is opened for the first write, and has no keep-alive: a node that does not use it adds
+no entry.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.kv.errors import MalformedError
+from quorate.kv.formats.entries import decode_reply
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.requests import Write
+from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.records import PendingWrite
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.wire.resp_reply import RespVersion
+
+OUTCOME_UNKNOWN: Final = ErrorReply(
+    "UNKNOWN", "the outcome is unknown: it may have been executed, once"
+)
+"""Replaces the reply if the session has expired, or the node stops without a leader."""
+
+OnReply = Callable[[Reply, int], None]
+"""Takes the machine's reply, or `OUTCOME_UNKNOWN`, and the present time.
+
+It runs in the job that handles outcomes, so it may pause. The state may be busy, and a follower
+may not have applied the write yet.
+"""
+
+
+def _unchanged(reply: bytes, _protocol: RespVersion) -> bytes:
+    return reply
+
+
+class NodeWrites:
+    """Executes each write once, in the order of `add`. Each caller bounds the writes that it adds.
+
+    Args:
+        first_session: the session of the node's plain connections.
+        no_client: a closed connection, to which the slots of the writes belong.
+
+    Attributes:
+        session: carries the writes. It is driven only while some are unanswered.
+        unanswered: the writes without an outcome; read-only.
+    """
+
+    def __init__(self, first_session: OwnSession, no_client: Connection) -> None:
+        self.session = first_session.sibling(_unchanged)
+        self.unanswered: dict[ReplySlot, OnReply] = {}
+        self._no_client = no_client
+
+    def add(self, command: bytes, on_reply: OnReply, now: int) -> None:
+        """Queues an encoded write. It is submitted once the cluster has `Since.NODE_WRITES`."""
+        if not self.unanswered:
+            self.session.replace_if_idle(now)
+        slot = ReplySlot(self._no_client, Write, len(command), now, 0)
+        self.unanswered[slot] = on_reply
+        self.session.add(PendingWrite(slot, [command]))
+
+    def report_outcomes(self, now: int) -> None:
+        """Passes on the replies that the session has received."""
+        for slot in self.session.take_settled():
+            reply = _decoded(slot)
+            self.unanswered[slot](reply, now)
+            del self.unanswered[slot]  # only now, since the node must not stop during a pause
+
+    def abandon_all(self, now: int) -> None:
+        """Reports `OUTCOME_UNKNOWN` for every write, because the node stops and has no leader."""
+        self.session.abandon_all()
+        self.report_outcomes(now)
+
+
+def _decoded(slot: ReplySlot) -> Reply:
+    assert slot.reply is not None
+    try:
+        return decode_reply(slot.reply)
+    except MalformedError:  # the session's own `UNKNOWN`, or a wrong answer of another node
+        return OUTCOME_UNKNOWN
