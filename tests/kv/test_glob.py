@@ -2,7 +2,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 
 
 def twin(pattern, name):

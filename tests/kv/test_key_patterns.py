@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 from quorate.kv.table.key_patterns import compile_pattern
 
 

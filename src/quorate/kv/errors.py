@@ -25,8 +25,17 @@ _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
 class NoRoomError(CommandError):
     """The data would outgrow the margin above `maxmemory`. It undoes a script or transaction."""
 
-    def __init__(self) -> None:
-        super().__init__(_OUT_OF_MEMORY, code="OOM")
+    def __init__(self, text: str = _OUT_OF_MEMORY, *, code: str = "OOM") -> None:
+        super().__init__(text, code=code)
+
+
+class TooManyMessagesError(NoRoomError):
+    """A script or transaction has published more than a node holds back until its end."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(
+            f"published messages exceed maximum allowed size ({limit} bytes)", code="ERR"
+        )
 
 
 def out_of_memory() -> CommandError:

@@ -378,6 +378,9 @@ class Gateway:
         else:
             self._pending.take_report(report, now)
 
+    def machine_replaced(self, now: int) -> None:
+        """Handles the first machine, or one from a snapshot: events before it may be missing."""
+
     def work_measured(self, event: WorkMeasured) -> None:
         """Updates the estimated cost of a write that may be slow."""
         self._pending.slow_writes.add_run(event.cost_key, event.steps)

@@ -343,6 +343,7 @@ class Node:
         if machine is not self._machine:  # the first one, or a snapshot has replaced it
             self._machine = machine
             machine.report_keys(self.gateway.interest)
+            self.gateway.machine_replaced(now)
         for event in machine.take_events():
             if isinstance(event, WorkMeasured):
                 self.gateway.work_measured(event)

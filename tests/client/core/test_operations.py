@@ -19,7 +19,7 @@ from quorate.client.core.clerk.operations import (
 )
 from quorate.client.core.clerk.replies import UnexpectedReplyError
 from quorate.client.core.errors import CommandError
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 from quorate.wire.resp_limits import LargeRequestLimits
 
 

@@ -19,7 +19,7 @@ from quorate.cli.transfer.export_output import is_stream, open_output, problem_w
 from quorate.cli.transfer.export_source import records_of_cluster, records_of_source
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 from quorate.transfer.json_lines import lines_of
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record
 

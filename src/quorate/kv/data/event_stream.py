@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged
+from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged, Published
 from quorate.kv.data.journal import Journal
 
 
@@ -58,6 +58,12 @@ class EventStream:
         if self.has_listener:
             is_held = isinstance(event, Change) and self._journal.is_open
             (self.held if is_held else self._ready).append(event)
+
+    def add_message(self, message: Published) -> None:
+        """Adds a message. One that is held back is counted, whether the node listens or not."""
+        if self._journal.is_open:
+            self._journal.message_bytes += message.size
+        self.add(message)
 
     def key_changed(self, key: bytes) -> None:
         """Reports a change if the node wants it. Consecutive changes of a key are one event."""

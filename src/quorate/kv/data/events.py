@@ -30,6 +30,25 @@ class AllKeysChanged(Change, frozen=True):
     """A database was flushed or swapped while the node had an interest in any key."""
 
 
+class Published(Change, frozen=True):
+    """A message that has a subscriber on some node.
+
+    Attributes:
+        channel: the name of its channel.
+        message: its payload.
+        topics: the channel and the patterns by which it is received; see `subscriber_counts`.
+    """
+
+    channel: bytes
+    message: bytes
+    topics: list[bytes]
+
+    @property
+    def size(self) -> int:
+        """Its computed memory, in bytes. Level 7 fixes it."""
+        return 200 + len(self.channel) + len(self.message) + sum(map(len, self.topics))
+
+
 class SettingsChanged(Change, frozen=True):
     """Carries the cluster's settings after a change of any of them."""
 

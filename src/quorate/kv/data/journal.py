@@ -88,6 +88,7 @@ class Journal:
         is_open: whether changes are recorded.
         kept_bytes: the computed memory of the records, and of what only they keep alive. It counts
             against `maxmemory`, so it follows from commands and content alone.
+        message_bytes: the computed memory of the messages that are held back until the end.
         databases: the databases that have recorded keys.
         removed: large originals that are to be freed unless they come back.
     """
@@ -95,6 +96,7 @@ class Journal:
     def __init__(self) -> None:
         self.is_open = False
         self.kept_bytes = 0
+        self.message_bytes = 0
         self.databases: list[Journaled] = []
         self.removed: list[Collection] = []
         self._changed: dict[int, Collection] = {}  # by id, as are the next two
@@ -151,7 +153,7 @@ class Journal:
     def close(self) -> None:
         """Stops recording, and forgets the records."""
         self.is_open = False
-        self.kept_bytes = 0
+        self.kept_bytes = self.message_bytes = 0
         while self.databases:
             self.databases.pop().end_recording()
         while self._changed:

@@ -10,10 +10,12 @@ from quorate.kv.data.events import SettingsChanged
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import Notifier
+from quorate.kv.data.publisher import Publisher
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
+from quorate.kv.data.subscriber_counts import SubscriberCounts
 from quorate.kv.data.values import Changes
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import CommandError, TooManyMessagesError
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -60,7 +62,9 @@ class Keyspace:
         clock: the time by which keys expire.
         databases: by number.
         scripts: the scripts and the libraries of functions.
+        subscribers: how many each node has.
         events: what the node has yet to take; no part of the replicated state.
+        publisher: publishes messages.
         notifier: publishes key-space events.
         settings: the settings of the cluster; only `configure` changes them.
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
@@ -79,10 +83,12 @@ class Keyspace:
         self.scripts = ScriptStore()
         self.must_undo = False
         self._ledger = Ledger()
+        self.subscribers = SubscriberCounts(self._ledger)
         self._dropped: deque[Database] = deque()
         self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
         self.events = EventStream(self._journal)
+        self.publisher = Publisher(self.subscribers, self.events)
         self.notifier = Notifier()
         self._recordings = 0
         self._old_size = 0
@@ -133,6 +139,12 @@ class Keyspace:
         is_fitted = self.settings.is_max_memory_proposed and self.settings.is_max_memory_fitted
         least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
         return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
+
+    def check_held_messages(self) -> None:
+        """Refuses a script or transaction whose messages are larger together than a reply."""
+        size = self._journal.message_bytes
+        if size and size > self.max_reply_bytes:
+            raise TooManyMessagesError(self.max_reply_bytes)
 
     def too_long(self) -> CommandError:
         """Returns the error for a value that is longer than the limit."""

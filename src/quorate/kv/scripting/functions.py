@@ -9,6 +9,7 @@ import msgspec
 
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES, Function, Library
 from quorate.kv.errors import CommandError, out_of_memory, printable
+from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.scripting.scripts import (
     COMPILES,
@@ -20,7 +21,6 @@ from quorate.kv.scripting.scripts import (
 )
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
-from quorate.kv.table.glob import glob_matches, glob_steps
 from quorate.kv.table.shebang import FLAGS, library_name
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.protocol.integers import is_integer

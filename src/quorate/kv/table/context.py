@@ -161,6 +161,7 @@ class Context:
         more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
         if self.level >= Since.MEMORY_MARGIN and not keyspace.has_room_for(-more_room):
             raise NoRoomError
+        keyspace.check_held_messages()
         keyspace.free_excess()
 
     def check_reply(self, length: int) -> None:

@@ -7,7 +7,7 @@ every key of a database. `glob_matches` takes a third of a second for each megab
 import re
 from collections.abc import Callable
 
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 from quorate.slices import pause_point
 
 Matcher = Callable[[bytes], object]

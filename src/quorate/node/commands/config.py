@@ -7,7 +7,7 @@ from typing import TypeVar
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
-from quorate.kv.table.glob import glob_matches
+from quorate.kv.glob import glob_matches
 from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, shown_settings
 from quorate.kv.table.subcommands import UNKNOWN, WRONG_NUMBER, Subcommands
 from quorate.node.commands.context import NodeContext
