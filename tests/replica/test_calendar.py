@@ -7,6 +7,7 @@ from tests.kv.examples import few_examples
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog, encoded
 
 from quorate.archive.replay import Replay
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.formats.entries import LoggedTransaction, Watched
 from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.transfer.snapshot import records_of
@@ -102,10 +103,11 @@ def test_dates_at_the_ends_of_the_range(error_ms):
 
 def test_expired_keys_that_are_not_freed_stay_gone():
     log = DatedLog(clock_error_ms=YEAR_MS)
+    log.state.machine.count_keys(counts := KeyCounts())
     log.write("EVAL", "for i = 1, 1000 do redis.call('SET', i, 'v', 'PX', 10) end", 0)
     log.wait(10)
     correct(log)
-    assert log.state.machine.figures(is_entry_open=False).expired_keys < 1000
+    assert counts.expired < 1000
     assert log.read("DBSIZE") == 0
 
 

@@ -16,6 +16,7 @@ from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event, SettingsChanged
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
@@ -40,6 +41,7 @@ from quorate.kv.formats.entries import (
     encode_reply,
 )
 from quorate.kv.formats.short_writes import Append, Put, ShortWrite
+from quorate.kv.hits import count_hits
 from quorate.kv.old_levels import caps, level1
 from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.query import Figures, Query
@@ -358,6 +360,10 @@ class KeyValueMachine:
             reply = query.command.execute(context, query.arguments)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
+        if user is not None:
+            count_hits(
+                self._keyspace.counts, query.command, query.arguments, reply, context.database
+            )
         # A command that returns an array has paid for it.
         if type(reply) is bytes and self._level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
@@ -375,6 +381,10 @@ class KeyValueMachine:
         """Reports the changes of these keys from now on, which is after any `restore`."""
         self._keyspace.events.interest = interest
 
+    def count_keys(self, counts: KeyCounts) -> None:
+        """Adds to these counters from now on."""
+        self._keyspace.counts = counts
+
     def take_events(self) -> Sequence[Event]:
         """Returns the events since the last call, also while an entry is paused."""
         return self._keyspace.events.take()
@@ -389,9 +399,13 @@ class KeyValueMachine:
         keyspace = self._keyspace
         if is_entry_open:
             counts = [self._noted_counts.get(number, (0, 0, 0)) for number in range(DATABASES)]
-            return Figures(counts, self._noted_size, self._noted_settings, keyspace.expired_keys)
-        counts = [database.counts() for database in keyspace.databases]
-        return Figures(counts, keyspace.size, keyspace.settings, keyspace.expired_keys)
+            size, settings = self._noted_size, self._noted_settings
+        else:
+            counts = [database.counts() for database in keyspace.databases]
+            size, settings = keyspace.size, keyspace.settings
+        return Figures(
+            counts, size, settings, keyspace.scripts.figures(), keyspace.waiting_to_be_freed
+        )
 
     def _note_figures(self) -> None:
         keyspace = self._keyspace

@@ -3,6 +3,7 @@
 import msgspec
 
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.script_store import ScriptFigures
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.table.definition import Command
 
@@ -33,13 +34,15 @@ class Figures(msgspec.Struct, frozen=True):
             in milliseconds.
         data_bytes: their computed memory.
         settings: the settings of the cluster.
-        expired_keys: how many expired keys this machine has freed; no part of the replicated state.
+        scripts: the stored scripts and libraries.
+        waiting_to_be_freed: how many large values and databases are removed and not yet freed.
     """
 
     databases: list[tuple[int, int, int]]
     data_bytes: int
     settings: ClusterSettings
-    expired_keys: int
+    scripts: ScriptFigures = ScriptFigures()
+    waiting_to_be_freed: int = 0
 
 
 def read(*arguments: bytes, database: int = 0) -> Query:

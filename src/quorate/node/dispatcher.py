@@ -56,7 +56,9 @@ class Dispatcher:
         connections: dict[int, Connection],
     ) -> None:
         self._node = node
-        self._gateway = GatewayParts(parser, authorizer, backups, pending.slow_writes, connections)
+        self._gateway = GatewayParts(
+            parser, authorizer, backups, pending.slow_writes, memory, connections
+        )
         self.killed = self._gateway.killed
         self.retry_notice = RetryNotice()
         self.shedding = Shedding(connections, uses_loading=node.limits.sheds_with_loading)
@@ -111,8 +113,7 @@ class Dispatcher:
                 else:
                     self._read_long_request(connection, arguments, now)
             except CommandError as error:
-                name = arguments[0] if arguments[0] in self._parser.table.commands else b""
-                connection.answer(encode_error(error.code, error.text), name)
+                connection.refuse(encode_error(error.code, error.text), self._name_of(arguments))
                 self._authorizer.count_refusal(connection, now)
             else:
                 wait = connection.wait
@@ -131,6 +132,11 @@ class Dispatcher:
         if final_reply is not None and not connection.unread and not connection.closing:
             connection.answer(final_reply)
             connection.closing = True
+
+    def _name_of(self, arguments: Arguments) -> str:
+        """Returns the name of a call in statistics; empty if there is no such command."""
+        command = self._parser.commands.get(arguments[0])
+        return "" if command is None else command.name_of(arguments)
 
     def _count_incomplete(self, connection: Connection, now: int) -> None:
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
@@ -170,6 +176,7 @@ class Dispatcher:
             self._queue(connection, queue, arguments, now)
             return
         command = connection.command = self._parser.find(arguments)
+        connection.command_name = command.name_of(arguments)
         if not isinstance(command, Command):
             assert isinstance(command, NodeCommand)
             if self._admits(connection, command, arguments, now):
@@ -218,8 +225,7 @@ class Dispatcher:
         elif isinstance(result, Wait):
             self._waits.begin(connection, result)
         else:
-            connection.answer(context.encode(result))
-            connection.measure_answer(command, arguments, context.size, now)
+            connection.answer_call(context.encode(result), command, arguments, context.size, now)
 
     def _begin(
         self,
@@ -271,7 +277,8 @@ class Dispatcher:
         queue.check_supported()
         state, size = connection.state, pending_bytes(arguments)
         try:
-            command = self._parser.find_checked(arguments)
+            command = connection.command = self._parser.find_checked(arguments)
+            connection.command_name = command.name_of(arguments)
             check_queued(self._parser, command, arguments, state, size)
         except CommandError:
             state.transactions.abort()

@@ -75,6 +75,7 @@ class Gateway:
         self._node = node
         self._statistics = node.statistics
         self.meter: Meter = node.meter
+        self._traffic = node.meter.client_traffic
         self._monitors = node.meter.monitors
         self.interest = KeyInterest()
         self._limits = limits
@@ -311,7 +312,7 @@ class Gateway:
             connection.final_reply = encode_error("ERR", str(error))
         connection.active_at = now
         connection.received += len(requests)
-        self._statistics.commands += len(requests)
+        self._traffic.add_input(len(data), len(requests), now)
         connection.unread.extend(requests)
         self._dispatcher.read_requests(connection, now)
         if not requests and connection.wait is None and self.is_unauthenticated(connection_id):
@@ -346,11 +347,13 @@ class Gateway:
             self._reporter.begin_slice()  # a paused job has used up the first one
             self._reporter.resume()
 
-    def end_turn(self, ready: GatewayReady) -> None:
+    def end_turn(self, ready: GatewayReady, now: int) -> None:
         """Gives the driver the answered requests, to measure when it sends the replies."""
         if self.shedding.leaving:
             for connection in self.shedding.take_idle():
                 self.finish_connection(connection.id)
+        for _, data in ready.replies:
+            self._traffic.add_output(len(data), now)
         answers = self.meter.answers
         if answers.slots:
             ready.answered, answers.slots = answers.slots, []

@@ -327,7 +327,7 @@ class Node:
             replica.propose(now)
             if not (has_reads or replica.has_outcomes):
                 break
-        gateway.end_turn(clients)
+        gateway.end_turn(clients, now)
         self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
@@ -343,6 +343,7 @@ class Node:
         if machine is not self._machine:  # the first one, or a snapshot has replaced it
             self._machine = machine
             machine.report_keys(self.gateway.interest)
+            machine.count_keys(self.meter.keys)
             self.gateway.machine_replaced(now)
         for event in machine.take_events():
             if isinstance(event, WorkMeasured):

@@ -7,6 +7,7 @@ import msgspec
 
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Figures
 from quorate.node.requests.own_session import EncodeReply
@@ -23,6 +24,9 @@ class ServedMachine(StateMachine[Any, Any], Protocol):
 
     def report_keys(self, interest: KeyInterest) -> None:
         """Reports the changes of these keys; called when the machine becomes the node's state."""
+
+    def count_keys(self, counts: KeyCounts) -> None:
+        """Adds to these counters; called when the machine becomes the node's state."""
 
     def take_events(self) -> Sequence[Event]:
         """Returns the events since the last call, in the order of the log."""

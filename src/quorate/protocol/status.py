@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from typing import NamedTuple
 
 import msgspec
 
@@ -372,7 +373,6 @@ class Statistics(msgspec.Struct):
 
     Attributes:
         connections: the connections that clients have made.
-        commands: the commands that clients have sent.
         denials: refused logins and commands, by reason.
         disconnects_during_write: connections that ended before the reply to a plain write.
         refused_connections: connections refused at `--max-connections`.
@@ -380,7 +380,6 @@ class Statistics(msgspec.Struct):
     """
 
     connections: int = 0
-    commands: int = 0
     denials: Counter[str] = msgspec.field(default_factory=Counter)
     disconnects_during_write: int = 0
     refused_connections: int = 0
@@ -388,9 +387,21 @@ class Statistics(msgspec.Struct):
 
     def reset(self) -> None:
         """Sets all counters to 0."""
-        self.denials.clear()
-        self.connections = self.commands = self.disconnects_during_write = 0
-        self.refused_connections = self.evicted_clients = 0
+        self.denials.clear()  # the log of denials shares this object
+        for name in self.__struct_fields__:
+            if name != "denials":
+                setattr(self, name, 0)
+
+
+class Platform(NamedTuple):
+    """The machine and the program of a server, by the names that `INFO` has for them."""
+
+    os: str
+    arch_bits: int
+    monotonic_clock: str
+    multiplexing_api: str
+    executable: str
+    config_file: str
 
 
 def _zero() -> int:
@@ -410,8 +421,11 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
         read_monotonic_us: returns the present `now`, for the age of findings.
         read_wall_clock_ms: returns what the machine's clock shows.
         measure_memory: returns how much memory the process has, in bytes.
+        measure_peak_memory: returns the most memory that the process has had.
         measure_free_space: returns the free bytes of the data's file system; None if unknown.
-        measure_processor_s: returns the processor time of the process, if that is known.
+        measure_processor_times: returns seconds by kind, such as `user` and `sys`, if known.
+        platform: None in a simulation.
+        startup_bytes: the memory of the process before it loaded its data.
         list_certificates: returns the certificates in use.
         started_ms: when the node started, in Unix milliseconds by the machine's clock.
     """
@@ -429,7 +443,10 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     read_wall_clock_ms: Callable[[], int] = _zero
     measure_memory: Callable[[], int] = _zero
     measure_free_space: Callable[[], int | None] = _unknown
-    measure_processor_s: Callable[[], float | None] = _unknown
+    measure_peak_memory: Callable[[], int] = _zero
+    measure_processor_times: Callable[[], dict[str, float]] = dict
+    platform: Platform | None = None
+    startup_bytes: int = 0
     has_listen_options: bool = False
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()

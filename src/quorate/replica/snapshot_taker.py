@@ -26,6 +26,8 @@ class SnapshotTaker:
         has_failed: whether the last attempt ran out of disk space; read-only.
         priority_until: no long job should start before this time; read-only.
         completed: how many snapshots were taken; read-only.
+        began_at: when the newest snapshot began; read-only.
+        last_duration_us: how long the last completed snapshot took; read-only.
     """
 
     def __init__(self, settings: SnapshotSettings) -> None:
@@ -41,6 +43,8 @@ class SnapshotTaker:
         self._not_before = 0
         self._replaced_until = 0
         self.completed = 0
+        self.began_at = 0
+        self.last_duration_us = 0
         self.has_failed = False
 
     # ------------------------------------------------------------------ when
@@ -170,6 +174,8 @@ class SnapshotTaker:
         walk = self._walk
         if walk is None or self._is_part_pending or now < self._not_before:
             return None
+        if not walk.bytes_taken:
+            self.began_at = now
         sections: list[bytes] = []
         size = 0
         is_last = False
@@ -211,6 +217,7 @@ class SnapshotTaker:
         if self._walk is not None and self._walk.is_whole:
             self._walk = None
             self.completed += 1
+            self.last_duration_us = now - self.began_at
             self.priority_until = 0
             self.has_failed = False
         pauses = self._walk is not None and not self.is_behind

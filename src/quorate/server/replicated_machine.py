@@ -19,6 +19,7 @@ import msgspec
 
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, exception_of
 from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.query import Figures
 from quorate.node.connections.request_sizes import REQUEST_BYTES
@@ -283,11 +284,14 @@ class _Machine(Generic[QueryT, ResultT]):
     def report_keys(self, interest: KeyInterest) -> None:
         """Does nothing: such a machine has no keys."""
 
+    def count_keys(self, counts: KeyCounts) -> None:
+        """Does nothing: such a machine has no keys."""
+
     def take_events(self) -> tuple[()]:
         return ()
 
     def figures(self, *, is_entry_open: bool) -> Figures:  # noqa: ARG002 - it has no keys
-        return Figures([], 0, DEFAULT_SETTINGS, 0)
+        return Figures([], 0, DEFAULT_SETTINGS)
 
 
 class _LocalClient:

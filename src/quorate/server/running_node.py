@@ -128,6 +128,7 @@ class RunningNode:
                 on_failure=on_error,
                 tls=tls,
             )
+            self.node.meter.peer_traffic = self.links.traffic
             self.driver = Driver(
                 self.node,
                 loop,

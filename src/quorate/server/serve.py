@@ -5,7 +5,6 @@ import contextlib
 import logging
 import math
 import os
-import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractContextManager, closing
 from functools import partial
@@ -41,7 +40,7 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.spool import SpoolSpace
 from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.finding_log import logging_findings
-from quorate.server.process.memory import resident_bytes
+from quorate.server.process.memory import peak_resident_bytes, resident_bytes
 from quorate.server.process.setup import (
     fit_open_files,
     handle_signals,
@@ -51,6 +50,7 @@ from quorate.server.process.setup import (
     running_tasks,
 )
 from quorate.server.process.stop import StopRequest
+from quorate.server.process.usage import find_platform, processor_times
 from quorate.server.running_node import RunningNode, initialize_store, open_store
 from quorate.server.start_log import log_address_advice, log_start, log_warnings
 from quorate.server.upkeep import Upkeep
@@ -87,6 +87,7 @@ class _Server:
         self._config = config
         self._environment = environment
         self._stop = StopRequest()
+        self._startup_bytes = resident_bytes()
         self._tls = None
         if config.tls is not None:
             self._tls = NodeTls(config.tls, config.node, config.peer_address)
@@ -155,7 +156,10 @@ class _Server:
             read_wall_clock_ms=wall_clock_ms,
             measure_memory=resident_bytes,
             measure_free_space=FreeSpace(config.data_dir).read,
-            measure_processor_s=time.process_time,
+            measure_peak_memory=peak_resident_bytes,
+            measure_processor_times=processor_times,
+            platform=find_platform(config.config_file),
+            startup_bytes=self._startup_bytes,
         )
         return RunningNode(
             msgspec.structs.replace(config, settings=settings),

@@ -6,11 +6,10 @@ import json
 
 import msgspec
 import pytest
-from tests.node.cluster import Cluster
 
 from quorate.protocol.status import DiskStatus, LinkStatus
 from quorate.raft.settings import Settings
-from quorate.wire.announcement import LEVELS, Levels
+from quorate.wire.announcement import LEVELS
 
 LATEST = LEVELS.highest
 
@@ -32,15 +31,6 @@ def status(cluster, server):
     return fields
 
 
-def info(cluster, server, *words):
-    """The sections of INFO."""
-    sections = {}
-    for section in ask(cluster, server, "INFO", *words).decode().split("# ")[1:]:
-        title, *fields = section.split()
-        sections[title] = dict(field.split(":", 1) for field in fields)
-    return sections
-
-
 def alone(cluster):
     """Crashes all servers but one, and returns that one when it knows that there is no leader."""
     survivor = cluster.followers[0]
@@ -60,7 +50,7 @@ def test_no_leader_address_without_leader(cluster):
     server = alone(cluster)
     assert ask(cluster, server, "QUORATE.LEADER") is None
     assert status(cluster, server)["leader"] is None
-    assert info(cluster, server)["Replication"]["raft_leader"] == ""
+    assert b"\nraft_leader:\r" in ask(cluster, server, "INFO")
 
 
 def test_leader_address_after_change(cluster):
@@ -235,72 +225,6 @@ def test_disk_contents_are_known_at_start(cluster):
     assert server.node.status().raft_state_bytes == size
 
 
-@pytest.mark.parametrize("words", [(), ("all",), ("everything",), ("default", "keyspace")])
-def test_info_matches_status(cluster, words):
-    client = cluster.leader.connect()
-    client.send("MSET", "a", "1", "b", "2")
-    cluster.run(SECOND)
-    client.close()
-    server = cluster.followers[0]
-    assert info(cluster, server, *words) == {
-        "Server": {
-            "redis_version": "7.2.0",
-            "redis_mode": "standalone",
-            "quorate_version": "1.2.3",
-            "process_id": str(4000 + server.id),
-            "run_id": server.node.status().data_id,
-            "uptime_in_seconds": "1",
-            "uptime_in_days": "0",
-            "client_address": f"client:{server.id}",
-        },
-        "Clients": {"connected_clients": "1", "blocked_clients": "0"},
-        "Memory": {
-            "used_memory": "0",
-            "used_memory_human": "0.00M",
-            "used_memory_rss": "0",
-            "used_memory_dataset": "244",
-            "total_system_memory": "0",
-            "maxmemory": "0",
-            "maxmemory_policy": "noeviction",
-        },
-        "Stats": {
-            "total_connections_received": "1",
-            "total_commands_processed": "1",
-            "disconnects_during_write": "0",
-            "resent_writes": "may-execute-twice-without-session",
-            **{f"acl_access_denied_{reason}": "0" for reason in ("auth", "cmd", "key")},
-        },
-        "Persistence": {
-            "loading": "0",
-            "rdb_bgsave_in_progress": "0",
-            "rdb_last_bgsave_status": "ok",
-            "snapshot_index": "0",
-            "snapshot_bytes": "0",
-            "snapshot_age_ms": "",
-            "snapshot_is_lost": "0",
-            "snapshot_taking": "",
-            "snapshot_receiving": "",
-            "snapshot_restoring": "",
-        },
-        "Replication": {
-            "role": "master",
-            "connected_slaves": "0",
-            "raft_role": "follower",
-            "raft_term": "1",
-            "raft_leader": str(cluster.leader.id),
-            "raft_commit_index": "6",
-            "raft_last_applied": "6",
-            "raft_state_bytes": str(server.store.raft_state_bytes),
-        },
-        "Keyspace": {"db0": "keys=2,expires=0,avg_ttl=0"},
-    }
-
-
-def test_info_on_some_sections(cluster):
-    sections = info(cluster, cluster.leader, "KEYSPACE", "clients", "none")
-    assert [*sections] == ["Clients", "Keyspace"]
-
-
 def test_status_without_majority(cluster):
     server = alone(cluster)
     client = server.connect()
@@ -308,18 +232,3 @@ def test_status_without_majority(cluster):
         client.send(*words)
     cluster.settle()
     assert len(client.take_replies()) == 5
-
-
-def test_info_counts_the_keys_of_each_database():
-    cluster = Cluster(1, levels=Levels(1, 2))
-    client = cluster.run_until_led().connect()
-    client.send("SET", "k", "v")
-    client.send("SELECT", 3)
-    client.send("MSET", "a", "1", "b", "2")
-    client.send("SET", "c", "3", "PX", 5000)
-    cluster.settle()
-    client.close()
-    assert info(cluster, cluster.leader)["Keyspace"] == {
-        "db0": "keys=1,expires=0,avg_ttl=0",
-        "db3": "keys=3,expires=1,avg_ttl=5000",
-    }

@@ -370,7 +370,8 @@ def serve(
     start_log(log_format)
     config = _config_of(ctx)
     reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
-    config = msgspec.structs.replace(config, next_start=reader)
+    config_file = str(ctx.params["config"].absolute()) if ctx.params["config"] else ""
+    config = msgspec.structs.replace(config, config_file=config_file, next_start=reader)
     if stop_with_stdin:
         timeout_s = config.settings.stop_timeout_s + _STOP_MARGIN_S
         stopper = threading.Thread(

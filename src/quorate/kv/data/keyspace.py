@@ -8,6 +8,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.events import SettingsChanged
 from quorate.kv.data.journal import Journal
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import Notifier
 from quorate.kv.data.publisher import Publisher
@@ -70,7 +71,7 @@ class Keyspace:
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
         max_work_ms: a copy of that setting; read-only.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
-        expired_keys: how many expired keys were freed; no part of the replicated state.
+        counts: what has happened to keys on this node; no part of the replicated state.
     """
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
@@ -78,7 +79,7 @@ class Keyspace:
         self.settings = DEFAULT_SETTINGS
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
-        self.expired_keys = 0
+        self.counts = KeyCounts()
         self.clock = Clock()
         self.scripts = ScriptStore()
         self.must_undo = False
@@ -244,10 +245,15 @@ class Keyspace:
         count = min(FREED_PER_MS * elapsed_ms, MAX_FREED)
         for database in self.databases:
             freed = database.free_expired(count)
-            self.expired_keys += freed
+            self.counts.expired += freed
             count -= freed
             count -= database.free_expired_fields(count)
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
+
+    @property
+    def waiting_to_be_freed(self) -> int:
+        """How many large values and dropped databases are left for `free`."""
+        return len(self._ledger.removed) + len(self._dropped)
 
     def free(self) -> bool:
         """Frees some keys of dropped databases or large values. Returns whether there are more."""

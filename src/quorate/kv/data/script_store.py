@@ -61,6 +61,21 @@ class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
         return len(self.source) + sum(texts)
 
 
+class ScriptFigures(msgspec.Struct, frozen=True):
+    """How many scripts, libraries and functions there are, and their memory.
+
+    Attributes:
+        script_bytes: the length of the scripts' texts.
+        library_bytes: the length of the libraries' texts.
+    """
+
+    scripts: int = 0
+    libraries: int = 0
+    functions: int = 0
+    script_bytes: int = 0
+    library_bytes: int = 0
+
+
 def sha_of(source: bytes) -> bytes:
     """Returns the name of a script: its SHA-1 in hexadecimal."""
     return hashlib.sha1(source, usedforsecurity=False).hexdigest().encode()
@@ -76,9 +91,12 @@ class _Cache:
     def __init__(self, most: int) -> None:
         self._entries: OrderedDict[bytes, _Entry] = OrderedDict()
         self._most = most
-        self._size = 0
+        self.size = 0
         self._uses = 0
         self.old_entries: dict[bytes, _Entry | None] | None = None  # None unless it records
+
+    def __len__(self) -> int:
+        return len(self._entries)
 
     @property
     def scripts(self) -> list[SavedScript]:
@@ -93,21 +111,21 @@ class _Cache:
 
     def add(self, sha: bytes, script: SavedScript) -> None:
         self._put_last(sha, script)
-        self._size += len(script.source)
-        while len(self._entries) > self._most or self._size > MAX_SCRIPTS_BYTES:
+        self.size += len(script.source)
+        while len(self._entries) > self._most or self.size > MAX_SCRIPTS_BYTES:
             self.discard(next(iter(self._entries)))
 
     def discard(self, sha: bytes) -> None:
         if sha in self._entries:
             self._record(sha)
-            self._size -= len(self._entries.pop(sha)[1].source)
+            self.size -= len(self._entries.pop(sha)[1].source)
 
     def undo(self) -> None:
         if self.old_entries:
             merged = {**self._entries, **self.old_entries}
             kept = [(sha, entry) for sha, entry in merged.items() if entry is not None]
             self._entries = OrderedDict(sorted(kept, key=lambda each: each[1][0]))
-            self._size = sum(len(script.source) for script in self.scripts)
+            self.size = sum(len(script.source) for script in self.scripts)
 
     def _put_last(self, sha: bytes, script: SavedScript) -> None:
         self._record(sha)
@@ -195,6 +213,15 @@ class ScriptStore:
                 f"{MAX_LIBRARIES_BYTES} bytes: remove some with FUNCTION DELETE"
             )
         self.libraries, self.functions = by_name, functions
+
+    def figures(self) -> ScriptFigures:
+        return ScriptFigures(
+            scripts=sum(map(len, self._caches)),
+            libraries=len(self.libraries),
+            functions=len(self.functions),
+            script_bytes=sum(cache.size for cache in self._caches),
+            library_bytes=sum(library.size for library in self.libraries.values()),
+        )
 
     def saved(self) -> list[SavedScript | Library]:
         """Returns the whole state, in the order in which `restore` takes it."""

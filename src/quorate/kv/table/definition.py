@@ -114,6 +114,14 @@ class Definition:
                 return subcommand.name, subcommand.categories
         return self.name, self.categories
 
+    def name_of(self, arguments: list[bytes]) -> str:
+        """Returns the name of a call in statistics, such as `get` or `client|id`."""
+        if self.subcommands is not None and len(arguments) > 1:
+            subcommand = self.subcommands.find(arguments[1])
+            if subcommand is not None:
+                return subcommand.name
+        return self.name
+
     def subcommand_rules(self) -> dict[str, tuple[str, ...]]:
         """Returns the categories of the subcommands that rules can name, by those names."""
         return {} if self.subcommands is None else self.subcommands.rules()

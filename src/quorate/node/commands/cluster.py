@@ -3,7 +3,7 @@
 import msgspec
 
 from quorate.node.commands.context import NodeContext
-from quorate.node.monitoring.metrics import Sources, describe_metrics
+from quorate.node.monitoring.metrics import describe_metrics
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
@@ -75,14 +75,5 @@ def status(context: NodeContext) -> Reply:
 def metrics(context: NodeContext) -> Reply:
     node = context.node
     if node.metrics_reply is None:
-        sources = Sources(
-            context.view(),
-            node.overview.info,
-            node.statistics,
-            node.meter,
-            node.replica.taker,
-            node.replica.state.sessions,
-            node.overview.figures.expired_keys,
-        )
-        node.metrics_reply = describe_metrics(sources)
+        node.metrics_reply = describe_metrics(context.sources())
     return node.metrics_reply

@@ -13,12 +13,14 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import RequestJob
+from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView, Overview
+from quorate.node.monitoring.sources import Sources
 from quorate.node.parsing.definition import CommandResult, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.requests.slow_writes import SlowWrites
@@ -36,7 +38,7 @@ class NodeParts:
         statistics: counters since the start of the node.
         logins: logs clients in, and has the users.
         view: the node's state in this turn, once a command has asked for it.
-        info_reply: the sections and the text of the last `INFO` in this turn.
+        info_texts: the sections of `INFO` that were made in this turn, by title.
         metrics_reply: the reply to `QUORATE.METRICS` in this turn.
     """
 
@@ -59,13 +61,14 @@ class NodeParts:
         self.statistics = Statistics()
         self.logins = Logins(users, self.statistics.denials)
         self.view: NodeView | None = None
-        self.info_reply: tuple[tuple[bytes, ...], str] | None = None
+        self.info_texts: dict[str, str] = {}
         self.metrics_reply: str | None = None
 
     def begin_turn(self) -> None:
         """Drops the cached descriptions of the node, which are expensive to make."""
         if self.view is not None:
-            self.view = self.info_reply = self.metrics_reply = None
+            self.view = self.metrics_reply = None
+            self.info_texts.clear()
 
 
 class GatewayParts:
@@ -85,12 +88,14 @@ class GatewayParts:
         authorizer: Authorizer,
         backups: Backups,
         slow_writes: SlowWrites,
+        memory: ClientMemory,
         connections: dict[int, Connection],
     ) -> None:
         self.parser = parser
         self.authorizer = authorizer
         self.backups = backups
         self.slow_writes = slow_writes
+        self.memory = memory
         self.connections = connections
         self.long_requests: dict[int, RequestJob] = {}
         self.killed: list[int] = []
@@ -149,6 +154,25 @@ class NodeContext:
         if view is None:
             view = self.node.view = self.node.overview.view(len(self.gateway.connections))
         return view
+
+    def sources(self) -> Sources:
+        """Returns what `INFO` and the metrics are read from."""
+        node = self.node
+        return Sources(
+            view=self.view(),
+            figures=node.overview.figures,
+            info=node.overview.info,
+            limits=node.limits.at_level(self.level),
+            statistics=node.statistics,
+            meter=node.meter,
+            client_memory=self.gateway.memory,
+            taker=node.replica.taker,
+            sessions=node.replica.state.sessions,
+            now=self.now,
+            started_at=node.level.started_at,
+            date_ms=node.level.date_ms(self.now),
+            master_address=node.overview.master_address,
+        )
 
     def audit(self, shown: int = MAX_AUDITED_WORDS, rest: Sequence[str] = ()) -> None:
         """Writes the call to the node's log: `shown` arguments, then `rest` for the secrets."""

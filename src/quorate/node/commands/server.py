@@ -63,13 +63,7 @@ def bgsave(context: NodeContext, *options: bytes) -> Reply:
     "LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot."
 )
 def lastsave(context: NodeContext) -> Reply:
-    """Returns the Unix time, in seconds, as of which everything is in a snapshot."""
-    status = context.view().status
-    is_up_to_date = status.last_applied <= status.snapshot_index
-    age_ms = 0 if is_up_to_date else status.snapshot_age_ms
-    if age_ms is None:  # there is none: Redis then returns the time of its start
-        return context.node.overview.info.started_ms // 1000
-    return (context.node.level.date_ms(context.now) - age_ms) // 1000
+    return context.sources().last_save_s
 
 
 def request_snapshot(context: NodeContext) -> Reply:

@@ -64,7 +64,8 @@ class ReplySlot:
             take up memory.
         reply: the encoded reply, once it is known.
         command: the first request's command; None if the latency is not measured.
-        other_commands: the commands of later requests in this slot, if they differ from `command`.
+        name: the first request's name in statistics, such as `get` or `client|id`.
+        names: the name of each request in this slot; None while they are all equal.
         arguments: the call that the slow log would show.
     """
 
@@ -76,7 +77,8 @@ class ReplySlot:
         "deadline",
         "is_muted",
         "kind",
-        "other_commands",
+        "name",
+        "names",
         "protocol",
         "read",
         "reply",
@@ -98,27 +100,29 @@ class ReplySlot:
         self.read: Read | None = None
         self.reply: bytes | None = None
         self.command: Definition | None = None
-        self.other_commands: list[Definition] | None = None
+        self.name = ""
+        self.names: list[str] | None = None
         self.arguments: KeptArguments | None = None
 
     def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
         """Records the newest request of this slot for the `Meter`; `size` is its memory."""
+        name = self.connection.command_name
         if self.command is None:
-            self.command = command
-        elif command is self.command:
-            return
+            self.command, self.name = command, name
         else:
-            if self.other_commands is None:
-                self.other_commands = []
-            self.other_commands.append(command)
-            if not command.may_take_long:  # otherwise the slow log should show this call
-                return
+            if self.names is None:
+                if name is self.name:
+                    return
+                self.names = [self.name] * (self.requests - 1)
+            self.names.append(name)
+            if name is self.name or not command.may_take_long:
+                return  # otherwise the slow log should show this call
         self.arguments = arguments if size <= _MAX_KEPT_BYTES else shown_arguments(arguments)
 
     def command_names(self) -> str:
         """Returns the name of its command, or the first few names of its commands."""
-        commands = [self.command, *(self.other_commands or [])]
-        return "/".join(list({each.name: None for each in commands if each is not None})[:4])
+        names = [name.partition("|")[0] for name in self.names or [self.name]]
+        return "/".join(list(dict.fromkeys(names))[:4])
 
 
 class Answers:
@@ -136,7 +140,9 @@ class Answers:
 
     def add(self, slot: ReplySlot, reply: bytes) -> None:
         if slot.kind is not Immediate:
-            limits = self.errors.add_replies(reply, slot.requests, is_read=slot.kind is Read)
+            limits = self.errors.add_replies(
+                reply, slot.requests, slot.name, slot.names, is_read=slot.kind is Read
+            )
             if limits:
                 self.refused.append((slot.connection, slot.command_names(), limits))
         if slot.read is not None:
@@ -144,11 +150,11 @@ class Answers:
         if slot.command is not None:
             self.slots.append(slot)
 
-    def add_immediate(self, connection: "Connection", reply: bytes, name: bytes) -> None:
+    def add_immediate(self, connection: "Connection", reply: bytes, name: str) -> None:
         """Counts the errors in an immediate reply."""
-        limits = self.errors.add_replies(reply, 1)
+        limits = self.errors.add_replies(reply, 1, name)
         if limits:
-            self.refused.append((connection, name.lower().decode("latin-1"), limits))
+            self.refused.append((connection, name.partition("|")[0], limits))
 
 
 class Connection:
@@ -162,6 +168,7 @@ class Connection:
         answered_at: when it last got an outcome while long commands kept the node busy.
         served_at: when such an outcome was last a success.
         command: its last command; None before the first.
+        command_name: the name of that call in statistics.
         state: what earlier commands have set for later ones.
         parser: turns the client's bytes into requests.
         unread: parsed requests that are not handled yet. Their timeouts have not begun.
@@ -201,6 +208,7 @@ class Connection:
         "backlog",
         "closing",
         "command",
+        "command_name",
         "final_reply",
         "has_lost_push",
         "id",
@@ -237,6 +245,7 @@ class Connection:
         self.answered_at = 0
         self.served_at: int | None = None
         self.command: Definition | None = None
+        self.command_name = ""
         self.state = ConnectionState()
         self.parser = RequestParser(limits.request)
         self.unread: deque[list[bytes]] = deque()
@@ -451,10 +460,10 @@ class Connection:
         self.pending_bytes -= slot.size
         self._add_reply(len(slot.reply))
 
-    def answer(self, reply: bytes, name: bytes = b"") -> None:
+    def answer(self, reply: bytes, name: str = "") -> None:
         """Answers the current request at once, after the replies to all earlier ones.
 
-        The `name` of its command is for the node's log, in case a limit has refused it.
+        The `name` of its command is for statistics and the node's log, in case of an error.
         """
         if self.state.muted_requests:
             return
@@ -471,10 +480,17 @@ class Connection:
         self.pending_bytes += ANSWER_BYTES
         self._memory.pending_bytes += ANSWER_BYTES
 
-    def measure_answer(
-        self, command: Definition, arguments: list[bytes], size: int, now: int
+    def refuse(self, error: bytes, name: str) -> None:
+        """Answers a call that has failed before the `Meter` could time it."""
+        if name and not self.state.muted_requests:
+            self._answers.errors.failures_of(name).untimed += 1
+        self.answer(error, name)
+
+    def answer_call(
+        self, reply: bytes, command: Definition, arguments: list[bytes], size: int, now: int
     ) -> None:
-        """Records a locally executed call, which the `Meter` times until the end of the turn."""
+        """Answers a locally executed call, which the `Meter` times until the end of the turn."""
+        self.answer(reply, self.command_name)
         slot = ReplySlot(self, Immediate, 0, now, 0)
         slot.measure(command, arguments, size)
         self._answers.slots.append(slot)

@@ -1,4 +1,4 @@
-"""Counts error replies by their code, and finds those that a limit has caused."""
+"""Counts error replies by code and by command, and finds those that a limit has caused."""
 
 import re
 from itertools import islice
@@ -12,7 +12,16 @@ ERR EXECABORT EXECUTED LOADING MISMATCH NOAUTH NOPERM NOSCRIPT NOTEXECUTED NOTLE
 SESSIONEXPIRED STALE TOOMANYSESSIONS TRYAGAIN UNAVAILABLE UNKNOWN WINDOW WRONGPASS WRONGTYPE
 """
 _OTHER = "other"
-"""Stands for all other codes: a script can answer with any."""
+"""Stands for other codes: a script can answer with any."""
+MAX_CODES: Final = 128
+"""Once this many codes have occurred, further ones count as `_OTHER`, unless they are known."""
+_KNOWN: Final = tuple(_CODES.split())
+_REJECTIONS: Final = (
+    *(b"-LOADING ", b"-NOAUTH ", b"-NOPERM ", b"-NOTEXECUTED ", b"-NOTLEADER ", b"-OOM "),
+    *(b"-UNAVAILABLE ", b"-ERR wrong number of arguments "),
+)
+"""The beginnings of the errors that come before a command is executed."""
+_UNSAFE_IN_INFO: Final = re.compile(rb"[^!-~]|[#:]")
 _LONGEST_CODE: Final = 32
 _MINUS: Final = 0x2D
 _STAR: Final = 0x2A
@@ -41,23 +50,67 @@ def _limits_in(replies: bytes) -> list[str]:
     return [limit for limit in map(limit_of, errors) if limit is not None]
 
 
+class CommandFailures:
+    """The errors of one command.
+
+    Attributes:
+        rejected: the calls that were not executed.
+        failed: the calls that have failed otherwise.
+        untimed: how many of both are missing from the command's durations.
+    """
+
+    def __init__(self) -> None:
+        self.rejected = 0
+        self.failed = 0
+        self.untimed = 0
+
+
 class ErrorCounts:
     """Counts the errors that are whole replies, not those inside an array, as from `EXEC`.
 
     Attributes:
-        by_code: read-only. It has every code from the start, so that the first error shows as an
-            increase.
+        by_code: the codes that have occurred; read-only.
+        by_command: by the name of the call; read-only.
     """
 
     def __init__(self) -> None:
         self.by_code: dict[str, int] = {}
-        self.reset()
+        self.by_command: dict[str, CommandFailures] = {}
 
     def reset(self) -> None:
-        self.by_code = dict.fromkeys([*_CODES.split(), _OTHER], 0)
+        self.by_code, self.by_command = {}, {}
 
-    def add_replies(self, replies: bytes, count: int, *, is_read: bool = False) -> list[str] | None:
+    @property
+    def total(self) -> int:
+        return sum(self.by_code.values())
+
+    def by_known_code(self) -> dict[str, int]:
+        """Returns the counts of a fixed set of codes, so that a first error is an increase."""
+        counts = {code: self.by_code.get(code, 0) for code in _KNOWN}
+        return counts | {_OTHER: self.total - sum(counts.values())}
+
+    def failures_of(self, name: str) -> CommandFailures:
+        if name not in self.by_command:
+            self.by_command[name] = CommandFailures()
+        return self.by_command[name]
+
+    def add_replies(
+        self,
+        replies: bytes,
+        count: int,
+        name: str = "",
+        names: list[str] | None = None,
+        *,
+        is_read: bool = False,
+    ) -> list[str] | None:
         """Counts the errors among `count` encoded replies.
+
+        Args:
+            replies: the encoded replies.
+            count: their number.
+            name: the name of their calls; empty if it is not known.
+            names: the name of each call, if they differ.
+            is_read: whether the call is a read.
 
         Returns:
             The name of the limit for each error that a limit has caused; None or an empty list if
@@ -66,17 +119,23 @@ class ErrorCounts:
         """
         if count == 1:
             if _is_error(replies):
-                self._add(replies)
+                self._add(replies, name)
                 return _limits_in(replies)
             is_array = not is_read and len(replies) > 0 and replies[0] == _STAR
             return _limits_in(replies) if is_array and replies.find(b"\n-") >= 0 else None
         if not _is_error(replies) and replies.find(b"\n-") < 0:  # `in` takes much longer
             return None
-        for reply in split_replies(replies):
+        for position, reply in enumerate(split_replies(replies)):
             if _is_error(reply):
-                self._add(reply)
+                self._add(reply, name if names is None else names[position])
         return _limits_in(replies)
 
-    def _add(self, error: bytes) -> None:
-        code = error[:_LONGEST_CODE].split()[0][1:].decode("latin-1")
-        self.by_code[code if code in self.by_code else _OTHER] += 1
+    def _add(self, error: bytes, name: str) -> None:
+        code = _UNSAFE_IN_INFO.sub(b"_", error[:_LONGEST_CODE].split()[0][1:]).decode()
+        if len(self.by_code) >= MAX_CODES and code not in self.by_code and code not in _KNOWN:
+            code = _OTHER
+        self.by_code[code] = self.by_code.get(code, 0) + 1
+        if name and error.startswith(_REJECTIONS):
+            self.failures_of(name).rejected += 1
+        elif name:
+            self.failures_of(name).failed += 1

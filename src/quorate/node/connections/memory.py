@@ -56,6 +56,25 @@ class ClientMemory:
     def set_limits(self, limits: NodeLimits) -> None:
         self._limits = limits
 
+    @property
+    def total_bytes(self) -> int:
+        """The memory of all requests and replies."""
+        return self.pending_bytes + self._incomplete_bytes + self._reply_bytes
+
+    @property
+    def largest_incomplete_bytes(self) -> int:
+        """The most that is kept of one client's incomplete request or transaction."""
+        return max(self._incomplete.values(), default=0)
+
+    @property
+    def largest_unsent_bytes(self) -> int:
+        """The most bytes of replies that one client's socket has not taken."""
+        return max([unsent.size for unsent in self._unsent.values()], default=0)
+
+    def unsent_bytes(self, connection: int) -> int:
+        """Returns how many bytes of replies a client's socket has not taken."""
+        return self._unsent[connection].size if connection in self._unsent else 0
+
     # ------------------------------------------------------------------ replies
 
     @property

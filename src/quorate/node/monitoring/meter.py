@@ -5,7 +5,7 @@ connections only collect their answered slots, and the driver passes in the slot
 with one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
-from quorate.kv.table.definition import Definition
+from quorate.kv.data.key_counts import KeyCounts
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.monitoring.histogram import Histogram
@@ -13,6 +13,7 @@ from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEve
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.monitors import Monitors
 from quorate.node.monitoring.slow_log import SlowLog
+from quorate.node.monitoring.traffic import Traffic
 from quorate.node.refusals import Refusals
 from quorate.node.traits import Trait
 from quorate.raft.ready import LogWrite
@@ -28,6 +29,10 @@ class Meter:
         events: the events that `LATENCY` shows.
         monitors: the clients that have sent `MONITOR`.
         disk: the writes to the log.
+        keys: hits, misses and expired keys, which the state machine counts.
+        client_traffic: the commands and bytes of clients.
+        peer_traffic: the bytes of other nodes; set by a runtime with real connections.
+        durations: how long calls took, by a name such as `get` or `client|id`; read-only.
         leader_changes: the number of terms in which this node has known a leader.
     """
 
@@ -39,7 +44,10 @@ class Meter:
         self.monitors = Monitors()
         self.disk = DiskMeter()
         self.leader_changes = 0
-        self._durations: dict[str, Histogram] = {}  # by the name of the command
+        self.keys = KeyCounts()
+        self.client_traffic = Traffic()
+        self.peer_traffic = Traffic()
+        self.durations: dict[str, Histogram] = {}
         self._led_term = 0
         self._date_offset_us = 0
 
@@ -61,17 +69,18 @@ class Meter:
         first, requests = slots[0], 0
         for slot in slots:
             if (
-                slot.command is not first.command
+                slot.name is not first.name
                 or slot.arrived_at != first.arrived_at
                 or slot.connection is not first.connection
             ):
                 self._observe(first, requests, now)
                 first, requests = slot, 0
             requests += slot.requests
-            if slot.other_commands is not None:
-                requests -= len(slot.other_commands)
-                for command in slot.other_commands:
-                    self._histogram(command).add(now - slot.arrived_at)
+            if slot.names is not None:
+                for name in slot.names:
+                    if name is not slot.name:
+                        requests -= 1
+                        self._histogram(name).add(now - slot.arrived_at)
         self._observe(first, requests, now)
         slots.clear()
 
@@ -79,7 +88,7 @@ class Meter:
         if slot.command is None:
             return
         duration_us = now - slot.arrived_at
-        self._histogram(slot.command).add(duration_us, requests)
+        self._histogram(slot.name).add(duration_us, requests)
         if self.events.threshold_ms:
             self.events.note(COMMAND, duration_us=duration_us, date_us=self.date_us(now))
         is_slow = 0 <= self.slow_log.threshold_us <= duration_us
@@ -88,20 +97,26 @@ class Meter:
                 slot.arguments, slot.connection, duration_us=duration_us, date_us=self.date_us(now)
             )
 
-    def _histogram(self, command: Definition) -> Histogram:
-        histogram = self._durations.get(command.name)
+    def _histogram(self, name: str) -> Histogram:
+        histogram = self.durations.get(name)
         if histogram is None:
             histogram = Histogram()
-            self._durations[command.name] = histogram
+            self.durations[name] = histogram
         return histogram
 
     def by_command(self) -> dict[str, Histogram]:
-        """Returns the durations of the commands that were called, by name in lower case."""
-        return {name: self._durations[name] for name in sorted(self._durations, key=str.upper)}
+        """Returns the durations of each command that was called, with those of its subcommands."""
+        merged: dict[str, Histogram] = {}
+        for name, histogram in self.durations.items():
+            merged.setdefault(name.partition("|")[0], Histogram()).include(histogram)
+        return {name: merged[name] for name in sorted(merged, key=str.upper)}
 
     def reset_commands(self) -> None:
-        """Resets the counts of commands, errors and refusals."""
-        self._durations = {}
+        """Resets the counts of commands, their keys, bytes, errors and refusals."""
+        self.durations = {}
+        self.keys.reset()
+        self.client_traffic.reset()
+        self.peer_traffic.reset()
         self.answers.errors.reset()
         self.refusals.reset()
 

@@ -1,94 +1,13 @@
-"""`QUORATE.METRICS`: each metric, and its output in the text format of Prometheus (0.0.4)."""
-
-from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+"""`QUORATE.METRICS`: each metric, and its field in `INFO` if it has one."""
 
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
-from quorate.node.monitoring.histogram import Histogram
-from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView
-from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus, Statistics
-from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.node.monitoring.prometheus import Metric, Samples, family_lines
+from quorate.node.monitoring.sources import Sources
+from quorate.protocol.status import MemberStatus, NodeStatus
 
 _ROLES = ("follower", "pre-candidate", "candidate", "leader")
-
-
-Value = float | Histogram
-Samples = Value | Mapping[tuple[str | int, ...], Value] | None
-"""One value, or several by the values of their labels; None if there is nothing to report."""
-_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
-
-
-def family_lines(
-    name: str, kind: str, meaning: str, labels: tuple[str, ...], samples: Samples
-) -> Iterator[str]:
-    """Yields the lines of one metric."""
-    yield f"# HELP {name} {meaning}"
-    yield f"# TYPE {name} {kind}"
-    if samples is None:
-        return
-    by_labels = samples if isinstance(samples, Mapping) else {(): samples}
-    for values, value in by_labels.items():
-        pairs = ",".join(
-            f'{label}="{str(text).translate(_ESCAPES)}"'
-            for label, text in zip(labels, values, strict=True)
-        )
-        braces = f"{{{pairs}}}" if pairs else ""
-        if isinstance(value, Histogram):
-            bucket = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
-            for bound_us, count in value.cumulative():
-                yield f'{bucket}le="{bound_us / 1e6}"}} {count}'
-            yield f'{bucket}le="+Inf"}} {value.count}'
-            yield f"{name}_sum{braces} {value.sum_us / 1e6}"
-            yield f"{name}_count{braces} {value.count}"
-        else:
-            yield f"{name}{braces} {int(value) if isinstance(value, bool) else value}"
-
-
-class Sources(NamedTuple):
-    """What the metrics are read from."""
-
-    view: NodeView
-    info: NodeInfo
-    statistics: Statistics
-    meter: Meter
-    taker: SnapshotTaker
-    sessions: int
-    expired_keys: int
-
-    @property
-    def status(self) -> NodeStatus:
-        return self.view.status
-
-
-class Metric(NamedTuple):
-    """One metric.
-
-    Attributes:
-        signature: its name, and the names of its labels: `name{one,other}`.
-        meaning: its help text.
-        read: returns the current values.
-    """
-
-    signature: str
-    meaning: str
-    read: Callable[[Sources], Samples]
-
-    @property
-    def name(self) -> str:
-        return self.signature.partition("{")[0]
-
-    @property
-    def labels(self) -> tuple[str, ...]:
-        return tuple(self.signature.partition("{")[2].rstrip("}").replace(",", " ").split())
-
-    @property
-    def kind(self) -> str:
-        """Its type in Prometheus, which follows from the end of its name."""
-        if self.name.endswith("_total"):
-            return "counter"
-        return "histogram" if self.name.endswith("_duration_seconds") else "gauge"
 
 
 def _followers(status: NodeStatus) -> list[MemberStatus]:
@@ -107,6 +26,11 @@ def _expiries(status: NodeStatus) -> Samples:
     """Returns when each certificate expires; the latest time, if several share a name."""
     by_end = sorted(status.certificates, key=lambda each: each.expires_ms)
     return {(each.kind, each.subject): each.expires_ms // 1000 for each in by_end}
+
+
+def _processor_s(node: Sources) -> float | None:
+    times = node.info.measure_processor_times()
+    return times["user"] + times["sys"] if times else None
 
 
 def _findings(status: NodeStatus) -> Samples:
@@ -134,7 +58,8 @@ METRICS = (
     Metric(
         "quorate_commands_total",
         "Commands that clients have sent to this node, refused ones too.",
-        lambda node: node.statistics.commands,
+        lambda node: node.meter.client_traffic.commands,
+        info="stats.total_commands_processed",
     ),
     Metric(
         "quorate_command_duration_seconds{command}",
@@ -144,7 +69,7 @@ METRICS = (
     Metric(
         "quorate_errors_total{code}",
         "Error replies by their first word. After UNKNOWN, a write may have been executed.",
-        lambda node: {(code,): n for code, n in node.meter.answers.errors.by_code.items()},
+        lambda node: {(code,): n for code, n in node.meter.answers.errors.by_known_code().items()},
     ),
     Metric(
         "quorate_limit_refusals_total{limit}",
@@ -160,6 +85,7 @@ METRICS = (
         "quorate_connected_clients",
         "Open connections of clients.",
         lambda node: node.status.connections,
+        info="clients.connected_clients",
     ),
     Metric(
         "quorate_monitors",
@@ -170,26 +96,40 @@ METRICS = (
         "quorate_connections_total",
         "Connections that clients have made.",
         lambda node: node.statistics.connections,
+        info="stats.total_connections_received",
     ),
     Metric(
         "quorate_refused_connections_total",
         "Connections that were refused at the limit on connections.",
         lambda node: node.statistics.refused_connections,
+        info="stats.rejected_connections",
     ),
     Metric(
         "quorate_evicted_clients_total",
         "Clients that were disconnected because they took up memory and made no progress.",
         lambda node: node.statistics.evicted_clients,
+        info="stats.evicted_clients",
     ),
     Metric(
         "quorate_disconnects_during_write_total",
         "Connections that ended before the reply to a plain write, which may be sent again.",
         lambda node: node.statistics.disconnects_during_write,
+        info="stats.disconnects_during_write",
     ),
     Metric(
         "quorate_access_denied_total{reason}",
         "Refused logins (auth), commands (command) and keys (key).",
         lambda node: {(why,): node.statistics.denials[why] for why in ("auth", "command", "key")},
+    ),
+    Metric(
+        "quorate_client_received_bytes_total",
+        "Bytes that clients have sent.",
+        lambda node: node.meter.client_traffic.input_bytes,
+    ),
+    Metric(
+        "quorate_client_sent_bytes_total",
+        "Bytes that were sent to clients.",
+        lambda node: node.meter.client_traffic.output_bytes,
     ),
     Metric(
         "quorate_sessions",
@@ -211,6 +151,7 @@ METRICS = (
         "quorate_raft_term",
         "The current term, which grows with each election.",
         lambda node: node.status.term,
+        info="replication.raft_term",
     ),
     Metric(
         "quorate_raft_leader_changes_total",
@@ -226,11 +167,13 @@ METRICS = (
         "quorate_raft_commit_index",
         "The last entry that this node knows to be committed.",
         lambda node: node.status.commit_index,
+        info="replication.raft_commit_index",
     ),
     Metric(
         "quorate_raft_applied_index",
         "The last entry that this node has applied to its data.",
         lambda node: node.status.last_applied,
+        info="replication.raft_last_applied",
     ),
     Metric(
         "quorate_raft_members{kind}",
@@ -258,6 +201,18 @@ METRICS = (
         "On the leader: 1 if a follower has answered within an election timeout.",
         lambda node: {(each.id,): bool(each.is_in_touch) for each in _followers(node.status)},
     ),
+    Metric(
+        "quorate_peer_received_bytes_total",
+        "Bytes that other nodes have sent.",
+        lambda node: node.meter.peer_traffic.input_bytes,
+        info="stats.total_net_repl_input_bytes",
+    ),
+    Metric(
+        "quorate_peer_sent_bytes_total",
+        "Bytes that were sent to other nodes.",
+        lambda node: node.meter.peer_traffic.output_bytes,
+        info="stats.total_net_repl_output_bytes",
+    ),
     # ------------------------------------------------------------------ disk and snapshots
     Metric(
         "quorate_log_sync_duration_seconds",
@@ -273,6 +228,7 @@ METRICS = (
         "quorate_log_size_bytes",
         "Size of the log. Snapshots keep it near --max-raft-state.",
         lambda node: node.status.raft_state_bytes,
+        info="replication.raft_state_bytes",
     ),
     Metric(
         "quorate_disk_free_bytes",
@@ -283,6 +239,7 @@ METRICS = (
         "quorate_snapshots_total",
         "Snapshots that this node has taken.",
         lambda node: node.taker.completed,
+        info="persistence.rdb_saves",
     ),
     Metric(
         "quorate_snapshot_failed",
@@ -351,9 +308,22 @@ METRICS = (
         lambda node: _by_database(node.view, 1),
     ),
     Metric(
+        "quorate_keyspace_hits_total",
+        "Keys that reads on this node have found, outside of transactions and scripts.",
+        lambda node: node.meter.keys.hits,
+        info="stats.keyspace_hits",
+    ),
+    Metric(
+        "quorate_keyspace_misses_total",
+        "Keys that such reads have not found.",
+        lambda node: node.meter.keys.misses,
+        info="stats.keyspace_misses",
+    ),
+    Metric(
         "quorate_expired_keys_total",
-        "Expired keys that this node has freed since it started or restored a snapshot.",
-        lambda node: node.expired_keys,
+        "Expired keys that this node has freed.",
+        lambda node: node.meter.keys.expired,
+        info="stats.expired_keys",
     ),
     # ------------------------------------------------------------------ the node
     Metric(
@@ -381,7 +351,7 @@ METRICS = (
     Metric(
         "process_cpu_seconds_total",
         "Processor time of the process. A node can use little more than one processor.",
-        lambda node: node.info.measure_processor_s(),
+        _processor_s,
     ),
     Metric(
         "process_start_time_seconds",

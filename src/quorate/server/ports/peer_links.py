@@ -29,6 +29,7 @@ from quorate.node.cluster.peer_decisions import (
     StartConnecting,
     StopConnecting,
 )
+from quorate.node.monitoring.traffic import Traffic
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage
@@ -109,6 +110,7 @@ class PeerLinks:
         tls: this node's TLS contexts; None for plain text.
 
     Attributes:
+        traffic: the bytes on all links.
         has_unknown_host: set when a certificate was refused that a newer members' list may fit.
         on_clock_message: handles messages about clocks; by default they are ignored.
     """
@@ -145,6 +147,7 @@ class PeerLinks:
         self._connecting: dict[NodeId, asyncio.Task[None]] = {}
         self._retry_now: dict[NodeId, asyncio.Event] = {}
         self._tls = tls
+        self.traffic = Traffic()
         self._handshakes: Handshakes | None = None
         if tls is not None:
             refusal = PeerConnection(hello).refuse(_NEEDS_TLS)

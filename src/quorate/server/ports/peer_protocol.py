@@ -8,6 +8,7 @@ import sys
 from typing import Protocol, cast
 
 from quorate.node.memory_plan import MemoryPlan
+from quorate.node.monitoring.traffic import Traffic
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us
@@ -39,6 +40,8 @@ runs, or ran a few seconds ago.
 
 class LinkOwner(Protocol):
     """What a connection reports to."""
+
+    traffic: Traffic
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
         """Returns why a certificate does not prove a node; None if it does."""
@@ -91,6 +94,7 @@ class PeerProtocol(asyncio.Protocol):
         self.is_carrying = False
         self.closed = asyncio.Event()
         self._owner = owner
+        self._traffic = owner.traffic
         self._tls = tls
         self._peer_log = peer_log
         self._connection = PeerConnection(mine)
@@ -150,6 +154,7 @@ class PeerProtocol(asyncio.Protocol):
             if plain is None:
                 return
             data = plain
+        self._traffic.add_input(len(data), 0, monotonic_us())
         try:
             messages = self._connection.receive(data)
         except PeerProtocolError as error:
@@ -290,6 +295,7 @@ class PeerProtocol(asyncio.Protocol):
 
     def _write(self, data: bytes) -> None:
         assert self._transport is not None
+        self._traffic.add_output(len(data), monotonic_us())
         self._transport.write(data if self._tls is None else self._tls.encrypt(data))
 
     def _note_carrying(self) -> None:

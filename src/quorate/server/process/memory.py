@@ -7,6 +7,7 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 _STATM = Path("/proc/self/statm")
+_STATUS = Path("/proc/self/status")
 _ROOT = Path("/")
 _MOST_FOR_SYSTEM_BYTES = 1024 * 1024 * 1024
 _LIBRARIES_BYTES = 32 * 1024 * 1024
@@ -34,6 +35,15 @@ def resident_bytes() -> int:
         return int(_STATM.read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def peak_resident_bytes() -> int:
+    """Returns the most resident memory that this process has had.
+
+    On Linux, the figure of `getrusage` includes the process that has started this one.
+    """
+    _, found, rest = _read(_STATUS).partition("VmHWM:")
+    return int(rest.split()[0]) * 1024 if found else resident_bytes()
 
 
 def find_memory(*, nodes_on_machine: int = 1, nodes_in_cgroup: int = 1) -> Memory:

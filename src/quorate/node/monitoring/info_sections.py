@@ -1,0 +1,293 @@
+"""The sections of `INFO`: the fields of Redis that have a true meaning here, and Quorate's own.
+
+No number is invented. A field is 0 if it counts something that never happens here, such as a fork.
+It is left out if it measures a part that a node does not have, such as Redis's allocator.
+A number that is also a metric is not listed here: its row in `metrics.METRICS` names its field.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from quorate.node.monitoring.metrics import METRICS
+from quorate.node.monitoring.sources import Sources
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import SnapshotProgress
+
+REDIS_VERSION = "7.2.0"
+"""The release of Redis that the commands follow. Programs choose their features by it."""
+_PERCENTILES = {"p50": 500, "p99": 990, "p99.9": 999}
+
+Fields = dict[str, int | str]
+
+
+def _server(node: Sources) -> Fields:
+    status, platform = node.status, node.info.platform
+    uptime_s = (node.now - node.started_at) // 1_000_000
+    return {
+        "redis_version": REDIS_VERSION,
+        "redis_mode": "standalone",
+        "quorate_version": status.version,
+        **({} if platform is None else platform._asdict()),
+        "process_id": status.pid,
+        "process_supervised": "no",
+        "run_id": status.data_id,
+        "tcp_port": parse_address(status.client_address).port if status.client_address else 0,
+        "server_time_usec": node.date_ms * 1000,
+        "uptime_in_seconds": uptime_s,
+        "uptime_in_days": uptime_s // 86_400,
+        "io_threads_active": 0,
+        "client_address": status.client_address,
+    }
+
+
+def _clients(node: Sources) -> Fields:
+    return {
+        "cluster_connections": 0,
+        "maxclients": node.limits.max_connections,
+        "client_recent_max_input_buffer": node.client_memory.largest_incomplete_bytes,
+        "client_recent_max_output_buffer": node.client_memory.largest_unsent_bytes,
+        "blocked_clients": 0,
+    }
+
+
+def _memory(node: Sources) -> Fields:
+    used, data, scripts = node.status.resident_bytes, node.view.data_bytes, node.figures.scripts
+    peak = peak_bytes(node)
+    return {
+        "used_memory": used,
+        "used_memory_human": f"{used / 2**20:.2f}M",  # always in this unit, as in earlier releases
+        **_size("used_memory_rss", used),
+        **_size("used_memory_peak", peak),
+        "used_memory_peak_perc": f"{percent(used, peak):.2f}%",
+        "used_memory_overhead": max(0, used - data),
+        "used_memory_startup": node.info.startup_bytes,
+        "used_memory_dataset": data,
+        "used_memory_dataset_perc": f"{percent(data, used - node.info.startup_bytes):.2f}%",
+        **_size("total_system_memory", node.status.memory_bytes),
+        "used_memory_scripts_eval": scripts.script_bytes,
+        "used_memory_functions": scripts.library_bytes,
+        **_size("used_memory_scripts", scripts.script_bytes + scripts.library_bytes),
+        "number_of_cached_scripts": scripts.scripts,
+        "number_of_functions": scripts.functions,
+        "number_of_libraries": scripts.libraries,
+        **_size("maxmemory", node.view.max_memory),
+        "maxmemory_policy": "noeviction",
+        "mem_clients_slaves": 0,
+        "mem_clients_normal": node.client_memory.total_bytes,
+        "mem_cluster_links": 0,
+        "active_defrag_running": 0,
+        "lazyfree_pending_objects": node.figures.waiting_to_be_freed,
+    }
+
+
+def peak_bytes(node: Sources) -> int:
+    """Returns the most memory that the process has had. The kernel updates its figure late."""
+    return max(node.status.resident_bytes, node.info.measure_peak_memory())
+
+
+def percent(part: int, whole: int) -> float:
+    """Returns a percentage of at most 100: a computed size may exceed the measured one."""
+    return 100 * part / max(part, whole, 1)
+
+
+def _size(name: str, size: int) -> Fields:
+    return {name: size, f"{name}_human": human_size(size)}
+
+
+def human_size(size: int) -> str:
+    """Returns a number of bytes as Redis shows it: `512B`, `1.50K`, `20.00M`."""
+    for unit, bits in (("P", 50), ("T", 40), ("G", 30), ("M", 20), ("K", 10)):
+        if size >> bits:
+            return f"{size / 2**bits:.2f}{unit}"
+    return f"{size}B"
+
+
+def _persistence(node: Sources) -> Fields:
+    """Snapshots stand for Redis's RDB file, and the log for its append-only file."""
+    status, taker, restoring = node.status, node.taker, node.status.snapshot_restoring
+    is_taking = status.snapshot_taking is not None
+    fields: Fields = {
+        "loading": int(status.snapshot_is_lost or restoring is not None),
+        "rdb_changes_since_last_save": max(0, status.last_applied - status.snapshot_index),
+        "rdb_bgsave_in_progress": int(is_taking),
+        "rdb_last_save_time": node.last_save_s,
+        "rdb_last_bgsave_status": "err" if status.snapshot_has_failed else "ok",
+        "rdb_last_bgsave_time_sec": taker.last_duration_us // 1_000_000 if taker.completed else -1,
+        "rdb_current_bgsave_time_sec": (node.now - taker.began_at) // 1_000_000
+        if is_taking
+        else -1,
+        "aof_enabled": 1,
+        "aof_rewrite_in_progress": 0,  # the log is never rewritten: its oldest files are removed
+        "aof_rewrite_scheduled": 0,
+        "aof_last_rewrite_time_sec": -1,
+        "aof_current_rewrite_time_sec": -1,
+        "aof_last_bgrewrite_status": "ok",
+        "aof_rewrites": 0,
+        "aof_rewrites_consecutive_failures": 0,
+        "aof_last_write_status": "ok",  # a node stops at a failed write
+        "aof_current_size": status.raft_state_bytes,
+        "aof_pending_rewrite": 0,
+        "aof_pending_bio_fsync": int(node.meter.disk.write_began_at is not None),
+        "aof_delayed_fsync": 0,
+        "snapshot_index": status.snapshot_index,
+        "snapshot_bytes": status.snapshot_bytes,
+        "snapshot_age_ms": "" if status.snapshot_age_ms is None else status.snapshot_age_ms,
+        "snapshot_is_lost": int(status.snapshot_is_lost),
+        "snapshot_taking": _progress(status.snapshot_taking),
+        "snapshot_receiving": _progress(status.snapshot_receiving),
+        "snapshot_restoring": _progress(restoring),
+    }
+    for progress in status.snapshots_sending:
+        fields[f"snapshot_sending_to_{progress.to}"] = _progress(progress)
+    if restoring is not None:
+        fields["loading_total_bytes"] = status.snapshot_bytes
+        fields["loading_loaded_bytes"] = restoring.offset
+        fields["loading_loaded_perc"] = f"{percent(restoring.offset, status.snapshot_bytes):.2f}"
+    return fields
+
+
+def _progress(progress: SnapshotProgress | None) -> str:
+    if progress is None:
+        return ""
+    shown = f"index={progress.index},offset={progress.offset}"
+    return shown if progress.size is None else f"{shown},size={progress.size}"
+
+
+def _stats(node: Sources) -> Fields:
+    clients, peers = node.meter.client_traffic, node.meter.peer_traffic
+    client_rates, peer_rates = clients.rates(node.now), peers.rates(node.now)
+    denials = node.statistics.denials
+    return {
+        "instantaneous_ops_per_sec": round(client_rates.commands),
+        # Redis includes the traffic of replication in its totals.
+        "total_net_input_bytes": clients.input_bytes + peers.input_bytes,
+        "total_net_output_bytes": clients.output_bytes + peers.output_bytes,
+        "instantaneous_input_kbps": _kilobytes(client_rates.input_bytes + peer_rates.input_bytes),
+        "instantaneous_output_kbps": _kilobytes(
+            client_rates.output_bytes + peer_rates.output_bytes
+        ),
+        "instantaneous_input_repl_kbps": _kilobytes(peer_rates.input_bytes),
+        "instantaneous_output_repl_kbps": _kilobytes(peer_rates.output_bytes),
+        "latest_fork_usec": 0,
+        "total_forks": 0,
+        "migrate_cached_sockets": 0,
+        "total_error_replies": node.meter.answers.errors.total,
+        "total_reads_processed": clients.reads,
+        "total_writes_processed": clients.writes,
+        "resent_writes": "may-execute-twice-without-session",
+        "acl_access_denied_auth": denials["auth"],
+        "acl_access_denied_cmd": denials["command"],
+        "acl_access_denied_key": denials["key"],
+        "acl_access_denied_channel": denials["channel"],
+    }
+
+
+def _kilobytes(size: float) -> str:
+    return f"{size / 1024:.2f}"
+
+
+def _replication(node: Sources) -> Fields:
+    """A node that cannot serve is a replica without a link to its master, as in `ROLE`."""
+    status, address = node.status, node.master_address
+    role: Fields = {"role": "master"}
+    if status.obstacle:
+        host, port = ("?", 0) if address is None else parse_address(address)
+        role = {
+            "role": "slave",
+            "master_host": host,
+            "master_port": port,
+            "master_link_status": "down",
+        }
+    return role | {
+        "connected_slaves": 0,
+        "master_failover_state": "no-failover",
+        "master_repl_offset": status.commit_index,
+        "repl_backlog_active": 0,
+        "raft_role": status.role,
+        "raft_leader": "" if status.leader is None else status.leader,
+    }
+
+
+def _cpu(node: Sources) -> Fields:
+    times = node.info.measure_processor_times()
+    return {f"used_cpu_{name}": f"{seconds:.6f}" for name, seconds in times.items()}
+
+
+def _commandstats(node: Sources) -> Fields:
+    durations, errors = node.meter.durations, node.meter.answers.errors.by_command
+    fields: Fields = {}
+    for name in sorted(durations.keys() | errors.keys()):
+        timed, failures = durations.get(name), errors.get(name)
+        calls, total_us = (0, 0) if timed is None else (timed.count, timed.sum_us)
+        mean_us = total_us / max(1, calls)
+        rejected, failed = (0, 0) if failures is None else (failures.rejected, failures.failed)
+        calls += (0 if failures is None else failures.untimed) - rejected
+        fields[f"cmdstat_{name}"] = (
+            f"calls={max(0, calls)},usec={total_us},usec_per_call={mean_us:.2f},"
+            f"rejected_calls={rejected},failed_calls={failed}"
+        )
+    return fields
+
+
+def _errorstats(node: Sources) -> Fields:
+    counts = node.meter.answers.errors.by_code
+    return {f"errorstat_{code}": f"count={counts[code]}" for code in sorted(counts)}
+
+
+def _latencystats(node: Sources) -> Fields:
+    return {
+        f"latency_percentiles_usec_{name}": ",".join(
+            f"{label}={histogram.quantile_us(part):.3f}" for label, part in _PERCENTILES.items()
+        )
+        for name, histogram in sorted(node.meter.durations.items())
+    }
+
+
+def _keyspace(node: Sources) -> Fields:
+    return {
+        f"db{number}": f"keys={keys},expires={expiring},avg_ttl={mean_ms}"
+        for number, (keys, expiring, mean_ms) in enumerate(node.view.databases)
+        if keys or number == 0
+    }
+
+
+class InfoSection(NamedTuple):
+    """One section of `INFO`.
+
+    Attributes:
+        title: its heading. In lower case, it selects the section.
+        read: returns its fields, except those that are metrics.
+        is_default: whether `INFO` without arguments has it.
+    """
+
+    title: str
+    read: Callable[[Sources], Fields]
+    is_default: bool = True
+
+    def describe(self, node: Sources) -> str:
+        """Returns the heading and the fields, each line with its end."""
+        prefix = f"{self.title.lower()}."
+        fields = {
+            metric.info.removeprefix(prefix): metric.read(node)
+            for metric in METRICS
+            if metric.info.startswith(prefix)
+        }
+        lines = [f"{name}:{value}" for name, value in (self.read(node) | fields).items()]
+        return "\r\n".join([f"# {self.title}", *lines, ""])
+
+
+SECTIONS = (
+    InfoSection("Server", _server),
+    InfoSection("Clients", _clients),
+    InfoSection("Memory", _memory),
+    InfoSection("Persistence", _persistence),
+    InfoSection("Stats", _stats),
+    InfoSection("Replication", _replication),
+    InfoSection("CPU", _cpu),
+    InfoSection("Modules", lambda _: {}),
+    InfoSection("Commandstats", _commandstats, is_default=False),
+    InfoSection("Errorstats", _errorstats),
+    InfoSection("Latencystats", _latencystats, is_default=False),
+    InfoSection("Cluster", lambda _: {"cluster_enabled": 0}),
+    InfoSection("Keyspace", _keyspace),
+)
