@@ -127,6 +127,8 @@ class Dispatcher:
                     self._authorizer.count_refusal(connection, now)  # limits a flood of `RESET`
             if connection.state.muted_requests > 0:
                 connection.state.muted_requests -= 1
+        if self._monitors.count:
+            self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
         final_reply = connection.final_reply
         if final_reply is not None and not connection.unread and not connection.closing:

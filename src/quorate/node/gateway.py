@@ -25,6 +25,7 @@ from quorate.node.connections.requests import Request
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
+from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.parsing.parser import Parser
 from quorate.node.ready import GatewayReady
@@ -81,6 +82,7 @@ class Gateway:
         self._limits = limits
         self._parser = Parser(COMMAND_TABLE, limits)
         self._memory = ClientMemory(limits)
+        self._pushes = self._memory.pushes
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # those that can make progress now
         self._connection_ids = count(1)
@@ -116,7 +118,13 @@ class Gateway:
             connections=self._connections,
         )
         self._responder = Responder(
-            self._active, self._dispatcher, self._pending, self._reads, self._waits
+            self._active,
+            self._dispatcher,
+            self._pending,
+            self._reads,
+            self._waits,
+            self._memory,
+            self._connections,
         )
         self.shedding = self._dispatcher.shedding
 
@@ -431,6 +439,8 @@ class Gateway:
             return False
         if self._memory.is_at_a_limit:
             self._evict_stalled(ready, now)
+        if self._pushes.has_overflowed:
+            self._close_overflowed(ready)
         if dispatcher.killed:
             self._close_killed(ready, now)
         # In the middle of a report, no request may time out or be submitted again.
@@ -445,6 +455,8 @@ class Gateway:
         if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
             self._close_killed(ready, now)
         self._responder.serve_active(ready, now)
+        if self._pushes.due:
+            self._responder.send_pushes(ready, now)
         self._relay_commands(ready)
         dispatcher.hand_over(ready)
         return not is_reporting and self._pending.submit(now, can_submit=can_submit)
@@ -456,7 +468,8 @@ class Gateway:
             or self._reporter.is_paused
             or self._reads.needs_state
             or self._dispatcher.has_effects
-            or (self._reads.wanting_room and self._memory.has_room_next_turn)
+            or self._pushes.has_overflowed
+            or ((self._reads.wanting_room or self._pushes.due) and self._memory.has_room_next_turn)
         ):
             return now
         due = earliest(self._timeouts.deadline(now), self._pending.retry_deadline())
@@ -488,6 +501,7 @@ class Gateway:
             not self._active
             and not self._dispatcher.has_effects
             and not self._reads.wanting_room
+            and not self._pushes.size
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)
         )
@@ -497,6 +511,14 @@ class Gateway:
             self.close_connection(connection_id, now)
             ready.evicted.append(connection_id)
             self._statistics.evicted_clients += 1
+
+    def _close_overflowed(self, ready: GatewayReady) -> None:
+        overflowed = self._pushes.take_overflowed()
+        if overflowed:
+            self._dispatcher.killed += overflowed
+            self._statistics.push_overflows += len(overflowed)
+            line = overflow_line(self._connections[overflowed[0]], others=len(overflowed) - 1)
+            ready.audit = (*ready.audit, line)
 
     def _close_killed(self, ready: GatewayReady, now: int) -> None:
         killed = self._dispatcher.killed

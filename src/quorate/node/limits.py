@@ -40,6 +40,11 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
             the node stops reading from it.
         connection_output_bytes: replies that one client has not read. At the limit, its further
             commands wait.
+        connection_push_bytes: messages, invalidations and lines of `MONITOR` that one client has
+            not read. Beyond it, the client is disconnected.
+        node_push_bytes: like `connection_push_bytes`, for all connections together, where a shared
+            message counts once. Beyond it, the clients that are furthest behind are disconnected.
+            As much may wait to be distributed; beyond that, all subscribers are disconnected.
         node_pending_bytes: like `connection_pending_bytes`, for all connections together.
         node_output_bytes: like `connection_output_bytes`, for all connections together.
         node_incomplete_bytes: partly received requests of all connections. At the limit, the node
@@ -83,6 +88,8 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     connection_pending: int = 1024
     connection_pending_bytes: int = 4 * 1024 * 1024
     connection_output_bytes: int = 1024 * 1024
+    connection_push_bytes: int = 32 * 1024 * 1024
+    node_push_bytes: int = 128 * 1024 * 1024
     node_pending_bytes: int = 64 * 1024 * 1024
     unchecked_request_bytes: int = 8 * 1024 * 1024
     node_output_bytes: int = 64 * 1024 * 1024

@@ -89,12 +89,13 @@ class MemoryPlan:
         )
 
     def _fit_limits(self, limits: NodeLimits, buffer: int, given: Container[str]) -> NodeLimits:
-        """Lowers the limits that only throttle clients, and from level 7 on all others too."""
+        """Lowers the limits that refuse no request, and from level 7 on all others too."""
         unchecked = self._shared // 3 // _BUSY_CLIENTS
         limits = replace(
             limits,
             connection_pending_bytes=min(limits.connection_pending_bytes, buffer // 2),
             node_pending_bytes=min(limits.node_pending_bytes, buffer),
+            node_push_bytes=min(limits.node_push_bytes, self._shared // 12),
             unchecked_request_bytes=min(limits.unchecked_request_bytes, unchecked),
         )
         value_bytes, connections = limits.max_large_value_bytes, limits.max_connections

@@ -4,12 +4,18 @@ The steps for one connection are: answer its confirmed reads, begin its backlog,
 requests, and send the finished replies. A connection with work left stays active for the next turn.
 """
 
+from typing import Final
+
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.read_queue import ReadQueue
+
+PUSHED_CONNECTIONS: Final = 250
+"""How many connections get their pushes at a time. Each costs the driver a system call."""
 
 
 class Responder:
@@ -21,6 +27,8 @@ class Responder:
         pending: has the requests that need other servers.
         reads: answers confirmed reads.
         waits: has the connections that wait.
+        memory: has the pushes, and the room for them.
+        connections: all connections, by id.
     """
 
     def __init__(
@@ -30,7 +38,11 @@ class Responder:
         pending: PendingRequests,
         reads: ReadQueue,
         waits: WaitList,
+        memory: ClientMemory,
+        connections: dict[int, Connection],
     ) -> None:
+        self._memory = memory
+        self._connections = connections
         self._active = active
         self._dispatcher = dispatcher
         self._pending = pending
@@ -55,6 +67,14 @@ class Responder:
         for connection in active.values():
             self._serve(connection, ready, now)
 
+    def send_pushes(self, ready: GatewayReady, now: int) -> None:
+        """Serves some of the connections that have pushes, in turn, while there is room."""
+        pushes = self._memory.pushes
+        for _ in range(min(len(pushes.due), PUSHED_CONNECTIONS)):
+            if self._memory.is_full_of_replies or not pushes.due:
+                return
+            self._serve(self._connections[pushes.take_due()], ready, now)
+
     def _send_reply(self, slot: ReplySlot, ready: GatewayReady, now: int) -> None:
         connection = slot.connection
         if connection.is_gone:
@@ -70,9 +90,6 @@ class Responder:
             self._pending.write_settled(connection)
 
     def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
-        if connection.has_lost_push:
-            self._dispatcher.killed.append(connection.id)
-            return
         slot = connection.only_ready_read
         if slot is not None:  # by far the most frequent
             if self._reads.answer(slot, now):
@@ -104,9 +121,8 @@ class Responder:
 
     def _schedule_rest(self, connection: Connection) -> None:
         if connection.is_idle:
-            if connection.can_push:
-                connection.activate()
-        elif self._reads.lacks_room_for(connection):
+            return
+        if self._reads.lacks_room_for(connection):
             self._reads.wait_for_room(connection)
         elif connection.can_progress or self._pending.can_begin_backlog(connection):
             connection.activate()

@@ -377,6 +377,7 @@ class Statistics(msgspec.Struct):
         disconnects_during_write: connections that ended before the reply to a plain write.
         refused_connections: connections refused at `--max-connections`.
         evicted_clients: clients disconnected by `node.connections.memory`.
+        push_overflows: clients disconnected because they were too far behind in reading pushes.
     """
 
     connections: int = 0
@@ -384,6 +385,7 @@ class Statistics(msgspec.Struct):
     disconnects_during_write: int = 0
     refused_connections: int = 0
     evicted_clients: int = 0
+    push_overflows: int = 0
 
     def reset(self) -> None:
         """Sets all counters to 0."""

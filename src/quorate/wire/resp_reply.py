@@ -102,6 +102,11 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:  # noqa: PLR0912 
             return _encode_items(b"*%d\r\n" % len(reply), reply, version)
 
 
+def encode_push(items: Sequence[Reply], version: RespVersion) -> bytes:
+    """Encodes a message that is not a reply. In RESP2 it is an array."""
+    return _encode_items((b"*%d\r\n" if version == 2 else b">%d\r\n") % len(items), items, version)
+
+
 def _encode_double(text: bytes, version: RespVersion) -> bytes:
     return encode_bulk(text) if version == 2 else b",%b\r\n" % text
 

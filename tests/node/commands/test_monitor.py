@@ -6,7 +6,6 @@ import pytest
 from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, START_MS, Cluster, encode
 
-from quorate.node.connections.connection import MAX_PUSH_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.monitors import MAX_MONITORS
 
@@ -106,13 +105,19 @@ def test_monitors_are_limited(client, call):
     assert call("MONITOR") == [b"OK"]
 
 
-def test_monitor_that_does_not_read_is_ended_and_others_are_not(cluster, client, call, monitor):
-    slow, stuck = client.server.connect(), client.server.connect()
+def test_monitor_that_does_not_read_is_ended_and_others_are_not():
+    limits = NodeLimits(connection_push_bytes=2_000_000)
+    cluster = Cluster(1, limits=limits)
+    node = cluster.run_until_led()
+    client, monitor, slow, stuck = (node.connect() for _ in range(4))
+    for each in (monitor, slow, stuck):
+        each.send("MONITOR")
+        cluster.settle()
+        each.take()
     for each in (slow, stuck):
-        call("MONITOR", by=each)
         each.let_replies_pile_up()
     request = encode("EXISTS", *[b"\0" * 1000] * 25)  # makes a line of 100 kB
-    count = MAX_PUSH_BYTES // 100_000 + 5
+    count = limits.connection_push_bytes // 100_000 + 5
     for number in range(count):
         client.send_raw(request)
         cluster.settle()

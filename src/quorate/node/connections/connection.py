@@ -20,6 +20,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.request_sizes import ANSWER_BYTES
 from quorate.node.connections.requests import (
     Immediate,
+    Push,
     Read,
     ReadBeforeWrite,
     RelayedCommand,
@@ -34,17 +35,14 @@ from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
 
-RequestKind = type[Request | ReadBeforeWrite | Immediate]
+RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
 KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
 
-MAX_PUSH_BYTES: Final = 8 * 1024 * 1024
-"""The limit on the queued pushes of one connection."""
 _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
 """Pushes count as replies once they leave their queue, so only this much leaves at a time."""
-_PUSH_OVERHEAD_BYTES: Final = 56
 
 
 class ReplySlot:
@@ -59,7 +57,7 @@ class ReplySlot:
         deadline: when the request times out, unless it is still in the backlog.
         protocol: the connection's RESP version when the request arrived.
         is_muted: whether the client wants no reply.
-        requests: how many requests have their replies here.
+        requests: how many requests have their replies here, or how many pushes have their place.
         read: a confirmed read. The reply is computed when it can be sent, since replies
             take up memory.
         reply: the encoded reply, once it is known.
@@ -118,6 +116,10 @@ class ReplySlot:
             if name is self.name or not command.may_take_long:
                 return  # otherwise the slow log should show this call
         self.arguments = arguments if size <= _MAX_KEPT_BYTES else shown_arguments(arguments)
+
+    @property
+    def is_unconfirmed_read(self) -> bool:
+        return self.kind is Read and self.read is None and self.reply is None
 
     def command_names(self) -> str:
         """Returns the name of its command, or the first few names of its commands."""
@@ -186,7 +188,6 @@ class Connection:
         auth: belongs to the `Authorizer`.
         closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
-        has_lost_push: the queue of pushes overflowed, so the connection has to end at once.
     """
 
     __slots__ = (
@@ -197,8 +198,7 @@ class Connection:
         "_output",
         "_output_bytes",
         "_pending",
-        "_push_bytes",
-        "_pushes",
+        "_push_count",
         "_sendable_bytes",
         "_slots",
         "active_at",
@@ -210,7 +210,6 @@ class Connection:
         "command",
         "command_name",
         "final_reply",
-        "has_lost_push",
         "id",
         "is_gone",
         "is_incomplete",
@@ -264,7 +263,6 @@ class Connection:
         self.auth = AuthState()
         self.closing = False
         self.is_gone = False
-        self.has_lost_push = False
         self._limits = limits
         self._memory = memory
         self._answers = answers
@@ -274,8 +272,7 @@ class Connection:
         self._output: list[bytes] = []  # replies that can be sent
         self._sendable_bytes = 0
         self._output_bytes = 0  # includes replies that wait for an earlier one
-        self._pushes: deque[bytes] | None = None  # an empty deque takes 700 bytes
-        self._push_bytes = 0
+        self._push_count = 0
 
     def activate(self) -> None:
         """Schedules this connection for the `Responder`."""
@@ -322,8 +319,13 @@ class Connection:
 
     @property
     def is_idle(self) -> bool:
-        """Whether everything is answered."""
+        """Whether everything is answered, and no push waits."""
         return not self._slots and not self.unread
+
+    @property
+    def has_unanswered(self) -> bool:
+        """Whether a request that was taken from `unread` has no reply yet."""
+        return any(slot.reply is None and slot.kind is not Push for slot in reversed(self._slots))
 
     @property
     def has_replies_under_way(self) -> bool:
@@ -432,7 +434,6 @@ class Connection:
             or self.backlog
             or self.closing
             or self.final_reply is not None
-            or self._push_bytes
         ):
             return None
         reply = slot.reply
@@ -501,9 +502,9 @@ class Connection:
         return self._slots[0] if self._slots and self._slots[0].read is not None else None
 
     def take_output(self) -> bytes:
-        """Returns what can be sent: the replies before the first missing one, then pushes."""
+        """Returns what can be sent: replies and pushes, up to the first missing reply."""
         self._collect()
-        if self._push_bytes and self.can_push:
+        if self._push_count:
             self._collect_pushes()
         if not self._output:
             return b""
@@ -544,43 +545,47 @@ class Connection:
     def push(self, message: bytes) -> None:
         """Queues an encoded message that is not a reply. Many connections may share its bytes.
 
-        Pushes keep their order and overtake no reply. They leave the queue only as fast as the
-        client reads. If the queue overflows, the connection ends, so no client sees a gap.
-        Like replies, they are dropped while `CLIENT REPLY` has muted the connection.
+        It takes its place among the replies. It overtakes only reads that are not confirmed yet,
+        whose replies will come from a later state. `CLIENT REPLY` does not mute it.
         """
-        if self.closing or self.has_lost_push:
+        if self.closing:
             return
-        self.activate()
-        if self._pushes is None:
-            self._pushes = deque()
-        self._pushes.append(message)
-        self._push_bytes += _PUSH_OVERHEAD_BYTES + len(message)
-        if self._push_bytes > MAX_PUSH_BYTES:
-            self.drop_pushes()
-            self.has_lost_push = True
+        self._memory.pushes.add(self.id, message)
+        self._push_count += 1
+        slots = self._slots
+        place = len(slots)
+        while place and slots[place - 1].is_unconfirmed_read:
+            place -= 1
+        if place and slots[place - 1].kind is Push:
+            slots[place - 1].requests += 1
+        else:
+            slots.insert(place, ReplySlot(self, Push, 0, 0, 0))
+            self._memory.pushes.schedule(self.id)
 
     @property
     def can_push(self) -> bool:
-        """Whether pushes are queued, all requests are answered, and the client is reading."""
-        return self._push_bytes > 0 and self.is_writable and self.is_idle and not self.closing
-
-    def drop_pushes(self) -> None:
-        """Drops the queued pushes."""
-        self._push_bytes = 0
-        self._pushes = None
+        """Whether a push is the next thing to send, and the client is reading."""
+        return self._push_count > 0 and self.is_writable and self._slots[0].kind is Push
 
     def _collect_pushes(self) -> None:
-        if self.state.muted_requests:
-            self.drop_pushes()
-            return
-        pushes, size = self._pushes, 0
-        while pushes and size < _PUSH_BYTES_AT_A_TIME:
-            message = pushes.popleft()
-            self._output.append(message)
-            self._push_bytes -= _PUSH_OVERHEAD_BYTES + len(message)
-            size += len(message)
-        self._add_reply(size)
-        self._unblock(size)
+        slots, pushes = self._slots, self._memory.pushes
+        room = min(self.room, _PUSH_BYTES_AT_A_TIME)
+        while room > 0 and self.can_push:
+            slot, size = slots[0], 0
+            while slot.requests and size < room:
+                message = pushes.take(self.id)
+                self._output.append(message)
+                size += len(message)
+                slot.requests -= 1
+                self._push_count -= 1
+            room -= size
+            self._add_reply(size)
+            self._unblock(size)
+            if not slot.requests:
+                slots.popleft()
+                self._collect()
+        if self.can_push:
+            pushes.schedule(self.id)
 
     # ------------------------------------------------------------------ the end
 
@@ -600,7 +605,8 @@ class Connection:
         self.backlog.clear()
         self._slots.clear()
         self._output.clear()
-        self.drop_pushes()
+        self._memory.pushes.drop(self.id)
+        self._push_count = 0
         self._unblock(self._output_bytes - self._sendable_bytes)
         self._memory.drop_replies(self._output_bytes)
         self._output_bytes = self._sendable_bytes = 0

@@ -7,12 +7,13 @@ clients that take up a part of that memory get nothing more until there is room.
 no progress meanwhile is evicted. A slow client that makes progress is not.
 
 There is also one limit on unanswered requests, most of which do not wait for a client. Pushes count
-as replies once they leave the bounded queue of their connection.
+as replies once they leave their queue (module `pushes`).
 """
 
 from collections import OrderedDict
 from itertools import takewhile
 
+from quorate.node.connections.pushes import Pushes
 from quorate.node.limits import NodeLimits
 from quorate.raft.deadlines import earliest
 
@@ -37,10 +38,12 @@ class ClientMemory:
         pending_bytes: the memory of all unanswered requests. Callers update this and
             `new_reply_bytes` directly, because both change with every request.
         new_reply_bytes: the size of the replies that went to their sockets at once in this turn.
+        pushes: the pushes that wait.
     """
 
     def __init__(self, limits: NodeLimits) -> None:
         self._limits = limits
+        self.pushes = Pushes(limits)
         self.pending_bytes = 0
         self.new_reply_bytes = 0
         self._reply_bytes = 0
@@ -58,8 +61,8 @@ class ClientMemory:
 
     @property
     def total_bytes(self) -> int:
-        """The memory of all requests and replies."""
-        return self.pending_bytes + self._incomplete_bytes + self._reply_bytes
+        """The memory of all requests, replies and pushes."""
+        return self.pending_bytes + self._incomplete_bytes + self._reply_bytes + self.pushes.size
 
     @property
     def largest_incomplete_bytes(self) -> int:

@@ -20,6 +20,10 @@ class Immediate(msgspec.Struct, frozen=True):
     reply: bytes
 
 
+class Push(msgspec.Struct, frozen=True):
+    """The kind of a slot that keeps the place of pushes among the replies."""
+
+
 def _as_is(result: Reply) -> Reply:
     return result
 

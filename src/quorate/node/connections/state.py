@@ -53,6 +53,8 @@ class ConnectionState:
         user: the id that requests carry; `ANONYMOUS` until a login is confirmed.
         is_trusted: whether commands on the data are known to need no check by this node.
         is_monitor: whether the client has sent `MONITOR`.
+        is_subscribed: whether it has a confirmed subscription.
+        subscriptions: how many it has, by kind of topic; None until it subscribes.
     """
 
     def __init__(self) -> None:
@@ -67,6 +69,8 @@ class ConnectionState:
         self.user: str = ANONYMOUS
         self.is_trusted = False
         self.is_monitor = False
+        self.is_subscribed = False
+        self.subscriptions: dict[bytes, int] | None = None
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""

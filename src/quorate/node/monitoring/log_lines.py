@@ -20,6 +20,12 @@ def audit_line(connection: Connection, words: list[str]) -> str:
     return f"{describe_client(connection)} sent: {' '.join(map(_quoted, words))}"
 
 
+def overflow_line(connection: Connection, *, others: int) -> str:
+    """Returns the line for clients that were disconnected because their pushes took up too much."""
+    clients = describe_client(connection) + (f" and {others} more" if others else "")
+    return f"disconnected {clients}: too far behind in reading messages or other pushes"
+
+
 def describe_client(connection: Connection) -> str:
     """Returns the user and the address of a client, for the node's log."""
     return f"user {_quoted(printable(connection.state.user_name))} at {connection.addresses[0]}"

@@ -111,6 +111,12 @@ METRICS = (
         info="stats.evicted_clients",
     ),
     Metric(
+        "quorate_push_overflows_total",
+        "Clients that were disconnected because they were too far behind in reading messages.",
+        lambda node: node.statistics.push_overflows,
+        info="stats.client_output_buffer_limit_disconnections",
+    ),
+    Metric(
         "quorate_disconnects_during_write_total",
         "Connections that ended before the reply to a plain write, which may be sent again.",
         lambda node: node.statistics.disconnects_during_write,

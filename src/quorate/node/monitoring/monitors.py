@@ -33,6 +33,7 @@ class Monitors:
     def __init__(self) -> None:
         self.count = 0
         self._monitors: dict[int, Connection] = {}
+        self._own_lines: list[bytes] = []
 
     def add(self, connection: Connection) -> None:
         """Executes `MONITOR`."""
@@ -47,10 +48,10 @@ class Monitors:
         connection.state.is_monitor = True
 
     def remove(self, connection: Connection) -> None:
-        """Drops a monitor and its lines, if the connection is one."""
+        """Drops a monitor, if the connection is one."""
         if self._monitors.pop(connection.id, None) is not None:
             self.count -= 1
-            connection.drop_pushes()
+            self._own_lines.clear()
 
     def show(
         self, client: Connection, command: Definition, arguments: list[bytes], date_us: int
@@ -60,7 +61,18 @@ class Monitors:
             return
         line = _line(client, arguments, date_us)
         for monitor in self._monitors.values():
-            monitor.push(line)
+            if monitor is client:
+                self._own_lines.append(line)
+            elif not monitor.state.muted_requests:
+                monitor.push(line)
+
+    def show_own_calls(self, client: Connection) -> None:
+        """Pushes the lines for the calls that a monitor has just made, behind their replies."""
+        if self._own_lines and not client.state.muted_requests:
+            client.activate()  # its permission is checked in the next turn
+            for line in self._own_lines:
+                client.push(line)
+        self._own_lines.clear()
 
     def forbidden(self, may_monitor: Callable[[Connection], bool]) -> list[int]:
         """Returns the ids of the monitors that have lost the permission."""
