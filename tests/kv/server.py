@@ -74,9 +74,9 @@ class Server:
         texts = dict(zip(words[::2], map(str, words[1::2]), strict=True))
         return self.apply(ChangeSettings("", texts))
 
-    def watch(self, *keys):
+    def watch(self, *keys, database=0):
         """Returns what `WATCH` learns of each key."""
-        return self.machine.query(Query(INTERNAL.commands[b"WATCH"], [b"WATCH", *keys]))
+        return self.machine.query(Query(INTERNAL.commands[b"WATCH"], [b"WATCH", *keys], database))
 
     def restart(self):
         """Returns a server that was restored from a snapshot."""

@@ -13,7 +13,8 @@ from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 def watch(server, *names, database=0):
     """Returns what `WATCH` knows of these keys."""
-    return [(database, key, *found) for key, found in zip(names, server.watch(*names), strict=True)]
+    found = server.watch(*names, database=database)
+    return [(database, key, *each) for key, each in zip(names, found, strict=True)]
 
 
 def test_all_commands_at_one_instant():
@@ -99,16 +100,59 @@ def test_expired_key_has_changed():
     assert server.transact(("GET", "k"), watched=missing) == [None]
 
 
-@pytest.mark.parametrize("words", [("FLUSHALL",), ("FLUSHDB",), ("SWAPDB", 0, 1)])
-def test_whole_database_changes(words):
-    server = Server()
-    server.write("SET", "k", 1)
+WHOLE_DATABASE = [("FLUSHALL",), ("FLUSHDB",), ("SWAPDB", 0, 1)]
+
+
+@pytest.mark.parametrize("level", [6, 7])
+@pytest.mark.parametrize("words", WHOLE_DATABASE)
+def test_whole_database_changes(words, level):
     for database in (0, 1):
+        server = Server(level)
+        server.write("SET", "k", 1, database=database)
         watched = watch(server, b"k", database=database)
         server.write(*words)
         changes = database == 0 or words[0] != "FLUSHDB"
         reply = NULL_ARRAY if changes else []
         assert server.transact(watched=watched) == reply
+
+
+@pytest.mark.parametrize(("level", "reply"), [(6, NULL_ARRAY), (7, [])])
+@pytest.mark.parametrize("words", WHOLE_DATABASE)
+def test_key_that_stays_missing_has_not_changed(words, level, reply):
+    server = Server(level)
+    server.write("SET", "other", 1, database=2 if words[0] == "SWAPDB" else 0)
+    watched = watch(server, b"k")
+    server.write(*words)
+    assert server.restart().transact(watched=watched) == reply
+
+
+@pytest.mark.parametrize(
+    "writes",
+    [
+        [("SET", "k", 1), ("FLUSHALL",)],
+        [("FLUSHDB",), ("SET", "k", 1), ("FLUSHDB",)],
+        [("SWAPDB", 0, 1), ("SWAPDB", 0, 1)],
+        [("SWAPDB", 0, 1), ("FLUSHDB",)],
+    ],
+)
+def test_key_that_has_come_and_gone_has_changed(writes):
+    """The client may have read it in between."""
+    server = Server()
+    server.write("SET", "k", 1, database=1)
+    watched = watch(server, b"k")
+    for words in writes:
+        server.write(*words)
+    assert server.restart().transact(watched=watched) == NULL_ARRAY
+
+
+def test_undone_flush_leaves_the_record_of_changes_as_it_was():
+    server = Server()
+    server.write("SET", "other", 1)
+    server.configure("max-work-ms", 10)
+    watched = watch(server, b"k", b"other")
+    twice = "for i = 1, 2 do redis.call('MSET', 'k', 1, 'other', 2) redis.call('FLUSHDB') end"
+    assert "undone" in server.write("EVAL", f"{twice} while true do end", 0).text
+    assert server.transact(watched=watched) == []
 
 
 def fingerprint(server, key):

@@ -265,7 +265,7 @@ class KeyValueMachine:
         self._context.check_permission = None
         if self._must_check(user):
             sender = self.users.find(user)
-            transactions.check(watched, calls, sender)
+            transactions.check(watched, calls, sender, self._level)
             self._context.check_permission = sender.check
         if keyspace.is_full and any(command.may_add_data for command in commands):
             raise out_of_memory()
@@ -317,7 +317,7 @@ class KeyValueMachine:
         context.check_permission = None
         if self._must_check(request.user):
             context.check_permission = check = self.users.find(request.user).check
-            check(command, arguments)
+            check(command, arguments, self._level)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
@@ -355,7 +355,7 @@ class KeyValueMachine:
         user = query.user
         try:
             if user is not None and self._must_check(user):
-                self.users.find(user).check(query.command, query.arguments)
+                self.users.find(user).check(query.command, query.arguments, self._level)
             context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
             reply = query.command.execute(context, query.arguments)
         except CommandError as error:

@@ -43,14 +43,14 @@ def commands_of(calls: Calls, level: int) -> set[Command] | None:
     return commands
 
 
-def check(watched: list[Watched], calls: Calls, user: User) -> None:
+def check(watched: list[Watched], calls: Calls, user: User, level: int) -> None:
     """Raises `DeniedError` unless a user may do all of a valid transaction."""
     for each in watched:
         user.check_watched(each.key)
         pause_point()
     for _, arguments in calls:
         if arguments[0] in COMMANDS:
-            user.check(COMMANDS[arguments[0]], arguments)
+            user.check(COMMANDS[arguments[0]], arguments, level)
             pause_point()
 
 

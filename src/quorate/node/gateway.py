@@ -135,7 +135,9 @@ class Gateway:
         """How many clients are connected."""
         return len(self._connections)
 
-    def open_connection(self, addresses: tuple[str, str] = ("", ""), now: int = 0) -> int:
+    def open_connection(
+        self, addresses: tuple[str, str] = ("", ""), now: int = 0, descriptor: int = -1
+    ) -> int:
         """Adds a client; returns the id of its connection.
 
         At the limit on connections, the client replaces the oldest unauthenticated one. If there is
@@ -144,6 +146,7 @@ class Gateway:
         Args:
             addresses: the client's address, and the local address that it connected to.
             now: the present time.
+            descriptor: the file descriptor of its socket, for `CLIENT LIST`.
         """
         self._statistics.connections += 1
         connection = Connection(
@@ -155,6 +158,7 @@ class Gateway:
             addresses=addresses,
             now=now,
         )
+        connection.descriptor = descriptor
         if len(self._connections) >= self._limits.max_connections:
             replaced = self._login_watch.take_oldest_unauthenticated()
             if replaced is None:

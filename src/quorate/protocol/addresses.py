@@ -204,3 +204,16 @@ def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
     if not addresses:
         raise ValueError(f"no server address given: {_FORM}")
     return tuple(addresses)
+
+
+def unix_address(path: str) -> str:
+    """Returns what stands for the address of each client of a Unix socket: `PATH:0`, as in Redis.
+
+    The path is absolute. Lines such as those of `CLIENT LIST` need it as one printable word.
+    """
+    return "".join(each if each.isprintable() and each != " " else "?" for each in path) + ":0"
+
+
+def unix_path(address: str) -> str:
+    """Returns the path in a `unix_address`; empty for the address of any other client."""
+    return address.removesuffix(":0") if address.startswith("/") else ""

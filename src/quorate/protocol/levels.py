@@ -67,6 +67,10 @@ class Since:
     """A snapshot holds a long string in parts."""
     NODE_WRITES: Final = 7
     """A node opens a second session, for writes of its own."""
+    CORRECTED_REPLIES: Final = 7
+    """Some rare calls get Redis's result or error, which earlier levels do not give."""
+    WATCHES_SURVIVE_FLUSH: Final = 7
+    """`FLUSHDB` and `FLUSHALL` abort no transaction that watches only missing keys."""
     DATE_CORRECTION: Final = 7
     """An operator can correct the cluster's Unix time."""
     COMPARISON: Final = 7

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from quorate.protocol.addresses import parse_address
 from quorate.protocol.comparison_status import ComparisonStatus, Quarantine
 from quorate.protocol.predecessor import Predecessor
 
@@ -427,6 +428,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
         measure_free_space: returns the free bytes of the data's file system; None if unknown.
         measure_processor_times: returns seconds by kind, such as `user` and `sys`, if known.
         platform: None in a simulation.
+        unix_socket: the path of its Unix socket; empty if it has none.
         startup_bytes: the memory of the process before it loaded its data.
         list_certificates: returns the certificates in use.
         started_ms: when the node started, in Unix milliseconds by the machine's clock.
@@ -449,8 +451,14 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     measure_processor_times: Callable[[], dict[str, float]] = dict
     platform: Platform | None = None
     startup_bytes: int = 0
+    unix_socket: str = ""
     has_listen_options: bool = False
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()
     tls_mode: str = "off"
     list_certificates: Callable[[], tuple[CertificateStatus, ...]] = tuple
+
+    @property
+    def client_port(self) -> int:
+        """The port of `client_address`; 0 if the node has none."""
+        return parse_address(self.client_address).port if self.client_address else 0

@@ -11,6 +11,7 @@ from quorate.server.archiving.settings import ArchiveSettings
 from quorate.server.errors import StartError
 from quorate.server.file_checks.next_start import NextStart
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.unix_socket import UnixSocketSettings
 from quorate.server.process.memory import UNKNOWN_MEMORY, Memory
 from quorate.storage.identity import Identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
@@ -27,6 +28,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         listen_client: where it listens for clients, each `HOST:PORT`; `client_address` if empty.
         listen_peer: where it listens for other nodes; `peer_address` if empty.
         listen_http: where it listens for HTTP; nowhere if empty.
+        unix_socket: where it also listens for clients of its own machine; None for nowhere.
         members: all members of a new cluster, this one included. If the data directory exists, its
             log names the members, and this list only adds addresses to try.
         initialize: the id of a new cluster, which this node helps to found if it has no data.
@@ -51,6 +53,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     listen_client: tuple[str, ...] = ()
     listen_peer: tuple[str, ...] = ()
     listen_http: tuple[str, ...] = ()
+    unix_socket: UnixSocketSettings | None = None
     members: tuple[Member, ...] = ()
     initialize: str | None = None
     join: tuple[str, ...] = ()

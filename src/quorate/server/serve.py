@@ -38,6 +38,7 @@ from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.member_inquiry import inquire_when_needed
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.spool import SpoolSpace
+from quorate.server.ports.unix_socket import UnixListener
 from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.finding_log import logging_findings
 from quorate.server.process.memory import peak_resident_bytes, resident_bytes
@@ -118,6 +119,7 @@ class _Server:
         with (
             closing(await listen(client_addresses, kind="client")) as clients,
             closing(await listen(peer_addresses, kind="peer")) as peers,
+            _unix_listener(config) as local,
             self._environment.open_disk(config.data_dir, create=may_create) as disk,
         ):
             if may_create and not has_identity(disk):
@@ -127,7 +129,7 @@ class _Server:
                 asyncio.get_running_loop().set_exception_handler(self._stop.handle_loop_error)
                 log_warnings(config, store)
                 with closing(self._new_node(store, clients, peers)) as running:
-                    await self._serve(running, clients)
+                    await self._serve(running, clients, local)
 
     async def _cluster_to_join(self) -> str:
         """Returns the id of the cluster that this node is to join.
@@ -152,6 +154,7 @@ class _Server:
             version=version("quorate"),
             build=BUILD,
             client_sockets=clients.addresses,
+            unix_socket="" if config.unix_socket is None else config.unix_socket.path,
             read_monotonic_us=monotonic_us,
             read_wall_clock_ms=wall_clock_ms,
             measure_memory=resident_bytes,
@@ -172,7 +175,9 @@ class _Server:
             connect_address=partial(self._environment.connect_address, config.node),
         )
 
-    async def _serve(self, running: RunningNode, clients: Listeners) -> None:
+    async def _serve(
+        self, running: RunningNode, clients: Listeners, local: UnixListener | None
+    ) -> None:
         """Serves until the server has to stop, and then stops the node."""
         config, stop, node = self._config, self._stop, running.node
         log_address_advice(config, node.status())
@@ -191,7 +196,7 @@ class _Server:
             logging_findings(node),
             self._site.serving(running),
         ):
-            async with _accepting_clients(clients, self._tls, running.driver, spools):
+            async with _accepting_clients(clients, local, self._tls, running.driver, spools):
                 await running.start()
                 log_start(config, node.overview.info)
                 upkeep.start_archiving()
@@ -239,13 +244,25 @@ class _Server:
             self._stop.fail(error)
 
 
+def _unix_listener(config: ServerConfig) -> AbstractContextManager[UnixListener | None]:
+    settings = config.unix_socket
+    return contextlib.nullcontext() if settings is None else closing(UnixListener(settings))
+
+
 @contextlib.asynccontextmanager
 async def _accepting_clients(
-    listeners: Listeners, tls: NodeTls | None, driver: Driver, spools: SpoolSpace
+    listeners: Listeners,
+    local: UnixListener | None,
+    tls: NodeTls | None,
+    driver: Driver,
+    spools: SpoolSpace,
 ) -> AsyncIterator[None]:
     new_protocol = partial(ClientProtocol, driver.clients, spools)
     with contextlib.ExitStack() as stack:
         stack.callback(listeners.close)
+        if local is not None:  # always in plain text: its data never leaves the machine
+            stack.callback(local.close)
+            await local.accept(new_protocol)
         if tls is None:
             await listeners.accept(new_protocol)
         else:

@@ -57,6 +57,8 @@ def log_start(config: ServerConfig, info: NodeInfo) -> None:
     if (info.client_sockets, info.peer_sockets) != ((info.client_address,), (info.peer_address,)):
         listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
         log.info("it listens on %s for clients and on %s for peers", *listening)
+    if info.unix_socket:
+        log.info("it also serves clients on the Unix socket %s, without TLS", info.unix_socket)
     if info.tls_mode != "off":
         log.info("it uses TLS, in the mode `%s`", info.tls_mode)
     if memory.size:

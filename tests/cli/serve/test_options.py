@@ -14,6 +14,7 @@ from quorate.cli.serve.options import ServeOptions, fitted_server_config, server
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.server.ports.unix_socket import UnixSocketSettings
 
 MEMBERS = (
     "1=127.0.0.1:8001,127.0.0.1:7001",
@@ -506,3 +507,29 @@ def test_too_little_memory_is_refused():
         fitted("--memory=512")
     with pytest.raises(click.BadParameter, match=r"or GiB$"):
         fitted("--memory=never")
+
+
+# ---------------------------------------------------------------------- the Unix socket
+
+
+def test_unix_socket(monkeypatch):
+    monkeypatch.chdir("/")
+    assert server_config(options(*with_members())).unix_socket is None
+    given = with_members("--unix-socket=run/q.sock")
+    assert server_config(options(*given)).unix_socket == UnixSocketSettings("/run/q.sock", 0o600)
+    monkeypatch.setenv("QUORATE_UNIX_SOCKET_PERMISSIONS", "0660")
+    assert server_config(options(*given)).unix_socket.permissions == 0o660
+
+
+@pytest.mark.parametrize(
+    ("given", "text"),
+    [
+        (["--unix-socket="], "takes a path"),
+        (["--unix-socket=/" + "é" * 52], "has 105 bytes, and the path of a socket may have 103"),
+        (["--unix-socket=/d/../d/q.sock", "--data-dir=/d"], "choose a path outside it"),
+        (["--unix-socket=/q", "--unix-socket-permissions=888"], "not three octal digits"),
+        (["--unix-socket-permissions=660"], "needs --unix-socket"),
+    ],
+)
+def test_wrong_unix_socket(given, text):
+    assert text in refusal(*with_members(*given))

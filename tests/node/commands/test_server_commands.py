@@ -37,10 +37,29 @@ def test_client_describes_itself(cluster, client):
     cluster.run(3 * SECOND)
     described = fields(ask(cluster, client, "CLIENT INFO"))
     number = str(ask(cluster, client, "CLIENT ID"))
-    expected = {"id": number, "name": "me", "lib-name": "lib", "db": "3", "cmd": "client"}
+    expected = {"id": number, "name": "me", "lib-name": "lib", "db": "3", "cmd": "client|info"}
     assert described.items() >= expected.items()
     assert (described["idle"], described["resp"], described["multi"]) == ("0", "2", "-1")
     assert int(described["age"]) >= 3
+
+
+def test_reset_keeps_the_library(cluster, client):
+    assert fields(ask(cluster, cluster.followers[0].connect(), "CLIENT LIST ID 1"))["cmd"] == "NULL"
+    for line in ("CLIENT SETINFO LIB-NAME lib", "CLIENT SETNAME me", "RESET"):
+        ask(cluster, client, line)
+    described = fields(ask(cluster, client, "CLIENT INFO"))
+    assert (described["lib-name"], described["name"]) == ("lib", "")
+
+
+def test_list_shows_what_a_client_holds_up(cluster, client):
+    other = cluster.followers[0].connect()
+    ask(cluster, other, "MULTI")
+    other.let_replies_pile_up()
+    ask(cluster, other, "ECHO " + "x" * 1000)
+    described = fields(ask(cluster, client, f"CLIENT LIST ID {other.id}"))
+    assert [described[name] for name in ("cmd", "flags", "events")] == ["echo", "x", "rw"]
+    assert int(described["omem"]) == len("+QUEUED\r\n")
+    assert 1000 < int(described["multi-mem"]) < int(described["tot-mem"])
 
 
 def test_list_of_clients(cluster, client):
@@ -77,7 +96,7 @@ def test_kill_clients(cluster, client):
         ("CLIENT NO-TOUCH x", "syntax error"),
         ("CLIENT NO-TOUCH", "wrong number of arguments for 'client|no-touch'"),
         ("CLIENT UNPAUSE", b"OK"),
-        ("CLIENT KILL", "unknown subcommand"),
+        ("CLIENT KILL", "wrong number of arguments for 'client|kill'"),
         ("CLIENT KILL ID 0", "client-id should be greater than 0"),
         ("CLIENT KILL USER x", "No such user"),
         ("CLIENT KILL NONE x", "syntax error"),
@@ -97,6 +116,7 @@ def test_kill_clients(cluster, client):
         ("SENTINEL HELP", "SENTINEL <subcommand>"),
         ("WAIT 2 100", 1),
         ("WAIT 1 -1", "timeout is negative"),
+        ("WAITAOF 1 2 100", [1, 1]),
         ("WAIT x 1", "not an integer"),
         ("BGSAVE now", "syntax error"),
         ("SENTINEL GET-MASTER-ADDR-BY-NAME other", None),

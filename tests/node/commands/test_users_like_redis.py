@@ -2,14 +2,14 @@
 
 from contextlib import closing
 
-import hiredis
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.examples import few_examples
 from tests.kv.lua.script_calls import LIBRARY, PCALL
 from tests.kv.redis_server import VERSION, needs_redis, running_redis
-from tests.node.cluster import SECOND, Cluster
+from tests.node.cluster import Cluster
+from tests.node.commands.both import Both, calls_of
 
 from quorate.kv.acl.users import hash_password
 from quorate.kv.table.access import CATEGORIES
@@ -20,45 +20,6 @@ from quorate.wire.announcement import LEVELS
 pytestmark = needs_redis(7, 2)
 
 COMMANDS = COMMAND_TABLE.at(LEVELS.highest).values()
-
-
-def plain(reply):
-    """Returns a reply with errors as text."""
-    if isinstance(reply, list):
-        return [plain(each) for each in reply]
-    return str(reply) if isinstance(reply, hiredis.ReplyError) else reply
-
-
-def as_dict(pairs):
-    return dict(zip(pairs[::2], pairs[1::2], strict=True))
-
-
-class Both:
-    """One connection to Quorate and one to Redis."""
-
-    def __init__(self, cluster, connect):
-        self.cluster, self.redis = cluster, connect()
-        self.client = cluster.leader.connect(f"host-{cluster.now}:1")
-
-    def close(self):
-        self.client.close()
-        self.redis.close()
-
-    def ours(self, *words):
-        self.client.send(*words)
-        self.cluster.run(SECOND // 1000)
-        while not (replies := self.client.take_replies()):  # after failed logins
-            assert not self.client.is_closed
-            self.cluster.run(SECOND // 10)
-        return plain(replies[0])
-
-    def each(self, *words):
-        return self.ours(*words), plain(self.redis.execute(*words))
-
-    def __call__(self, *words):
-        ours, theirs = self.each(*words)
-        assert ours == theirs, words
-        return ours
 
 
 @pytest.fixture(scope="module")
@@ -86,54 +47,6 @@ def shared(admin):
     return {name: info for name, info in zip(names, infos, strict=True) if info}
 
 
-def variants(argument):
-    """Returns ways to write an argument of `COMMAND DOCS`. `KEY` and `NUMKEYS` are left open."""
-    argument = as_dict(argument)
-    inner = argument.get(b"arguments", [])
-    match argument[b"type"]:
-        case b"pure-token":
-            found = [[]]
-        case b"oneof":
-            found = [words for each in inner for words in variants(each)]
-        case b"block":
-            found = sequences(inner)
-        case b"key":
-            found = [["KEY"]]
-        case _:
-            found = [["NUMKEYS" if argument[b"name"] == b"numkeys" else "1"]]
-    flags = argument.get(b"flags", [])
-    if b"multiple" in flags and b"multiple_token" not in flags:
-        found += [words * 2 for words in found]
-    if b"token" in argument:
-        found = [[argument[b"token"].decode(), *words] for words in found]
-    return [[], *found] if b"optional" in flags else found
-
-
-def sequences(arguments):
-    """Returns the shortest way to write arguments, and those that differ in one argument."""
-    choices = [variants(each) for each in arguments]
-    shortest = [each[0] for each in choices]
-    others = [
-        [*shortest[:position], words, *shortest[position + 1 :]]
-        for position, each in enumerate(choices)
-        for words in each[1:]
-    ]
-    return [[word for words in parts for word in words] for parts in (shortest, *others)]
-
-
-def calls_of(redis, name):
-    """Yields calls of a command with each of its options, and with different keys."""
-    docs = as_dict(redis.execute("COMMAND", "DOCS", name)[1])
-    for words in sequences(docs.get(b"arguments", [])):
-        filled = [
-            {"KEY": f"key-{position}", "NUMKEYS": str(words[position:].count("KEY"))}.get(
-                word, word
-            )
-            for position, word in enumerate(words)
-        ]
-        yield [*name.split("|"), *filled]
-
-
 @pytest.mark.parametrize("category", [each for each in CATEGORIES if each != "quorate"])
 def test_each_command_of_a_category_is_refused(both, admin, shared, category):
     ours, theirs = (
@@ -141,7 +54,7 @@ def test_each_command_of_a_category_is_refused(both, admin, shared, category):
         for names in admin.each("ACL", "CAT", category)
     )
     if category == "blocking" and VERSION > (7, 2):
-        theirs.remove("wait")
+        theirs -= {"wait", "waitaof"}
     assert ours == theirs
     admin("ACL", "SETUSER", "u", "reset", "on", "nopass", "~*", "+@all", f"-@{category}")
     with both() as user:

@@ -120,6 +120,18 @@ class _ServeCommand(click.Command):
     "Without it, the node serves no HTTP.",
 )
 @click.option(
+    "--unix-socket",
+    metavar="PATH",
+    envvar="QUORATE_UNIX_SOCKET",
+    help="Also serve clients on a Unix socket. It uses no TLS; passwords apply as usual.",
+)
+@click.option(
+    "--unix-socket-permissions",
+    metavar="OCTAL",
+    envvar="QUORATE_UNIX_SOCKET_PERMISSIONS",
+    help="Which users may connect to that socket: 660 adds the group. By default 600, its owner.",
+)
+@click.option(
     "--member",
     "members",
     metavar="ID=PEERHOST:PORT,CLIENTHOST:PORT",

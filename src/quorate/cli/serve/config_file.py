@@ -30,6 +30,8 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     listen_client: _Texts = None
     listen_peer: _Texts = None
     listen_http: _Texts = None
+    unix_socket: str | None = None
+    unix_socket_permissions: str | None = None
     members: _Texts = None
     join: _Texts = None
     rejoin: bool | None = None

@@ -4,6 +4,7 @@ Options that contradict each other are refused here, before anything is written.
 """
 
 import os
+import re
 from collections.abc import Container, Sequence
 from pathlib import Path
 
@@ -34,6 +35,7 @@ from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.server.archiving.settings import ArchiveSettings
 from quorate.server.config import ServerConfig
+from quorate.server.ports.unix_socket import MAX_PATH_BYTES, UnixSocketSettings
 from quorate.server.process.memory import Memory, find_memory
 from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
@@ -52,6 +54,8 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     listen_client: tuple[str, ...]
     listen_peer: tuple[str, ...]
     listen_http: tuple[str, ...]
+    unix_socket: str | None
+    unix_socket_permissions: str | None
     members: tuple[str, ...]
     initialize: str | None
     join: tuple[str, ...]
@@ -133,6 +137,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
         listen_client=listen_client,
         listen_peer=listen_peer,
         listen_http=listen_http,
+        unix_socket=_unix_socket(options),
         members=members,
         initialize=options.initialize,
         join=join,
@@ -241,6 +246,35 @@ def _public_address(kind: str, own: str, listened: Sequence[str]) -> str:
     """Returns an option with an address that other machines reach; empty if there is none."""
     option = f"--listen-{kind}" if listened else f"--{kind}"
     return next((f"{option} {one}" for one in listened or (own,) if not is_loopback(one)), "")
+
+
+def _unix_socket(options: ServeOptions) -> UnixSocketSettings | None:
+    permissions = options.unix_socket_permissions
+    if options.unix_socket is None:
+        if permissions is not None:
+            raise ConfigError(
+                "--unix-socket-permissions needs --unix-socket: give it, or remove this"
+            )
+        return None
+    _check_path("--unix-socket", options.unix_socket)
+    path = Path(options.unix_socket).absolute()
+    if (length := len(bytes(path))) > MAX_PATH_BYTES:
+        raise ConfigError(
+            f"--unix-socket: {path} has {length} bytes, and the path of a socket may have "
+            f"{MAX_PATH_BYTES}: choose a shorter one"
+        )
+    if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(options.data_dir)):
+        raise ConfigError(
+            "--unix-socket: the data directory is for the node's own files: choose a path outside "
+            "it, such as /run/quorate/quorate.sock"
+        )
+    if permissions is None:
+        return UnixSocketSettings(str(path))
+    if not re.fullmatch("0?[0-7]{3}", permissions):
+        raise ConfigError(
+            f"--unix-socket-permissions: {permissions!r} is not three octal digits, such as 660"
+        )
+    return UnixSocketSettings(str(path), int(permissions, 8))
 
 
 # ---------------------------------------------------------------------- security

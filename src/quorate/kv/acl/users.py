@@ -80,9 +80,9 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     selectors: tuple[Selector, ...] = (Selector(),)
     sanitizes: bool = True
 
-    def check(self, command: Definition, arguments: list[bytes]) -> None:
-        """Raises `DeniedError` unless this call is allowed."""
-        name, categories = command.permission(arguments)
+    def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
+        """Raises `DeniedError` unless this call is allowed. An entry passes its level."""
+        name, categories = command.permission(arguments, level)
         self.require(
             name,
             categories,

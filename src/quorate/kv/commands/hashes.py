@@ -18,7 +18,13 @@ from quorate.kv.commands.members import (
     random_members,
 )
 from quorate.kv.commands.scanning import scan_members
-from quorate.kv.commands.strings.long_double import add, format_float, parse_float
+from quorate.kv.commands.strings.long_double import (
+    NOT_FINITE,
+    add,
+    format_float,
+    is_infinity,
+    parse_float,
+)
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.notifier import EventClass
@@ -33,8 +39,6 @@ from quorate.protocol.replies import OK, Reply, Shape, Shaped
 HASHES = Family("hash", "Hashes")
 _command = partial(HASHES.command, level=5, is_raw=True)
 
-_INFINITIES: Final = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
-_LONGEST_INFINITY: Final = 9
 _CHANGE_STEPS: Final = 7
 _DEADLINE_STEPS: Final = 15
 """Both are prices for one field; the second is added in a hash with deadlines."""
@@ -237,8 +241,7 @@ def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction
     try:
         return parse_float(text)
     except CommandError:
-        is_infinite = len(text) <= _LONGEST_INFINITY and text.lower() in _INFINITIES
-        raise CommandError(if_infinite if is_infinite else if_invalid) from None
+        raise CommandError(if_infinite if is_infinity(text) else if_invalid) from None
 
 
 @_command(
@@ -256,7 +259,7 @@ def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> R
     old = fields.value_at(field, context.keyspace.clock.now_ms)
     before = _parse_finite(
         b"0" if old is None else old,
-        if_infinite="increment would produce NaN or Infinity",
+        if_infinite=NOT_FINITE,
         if_invalid="hash value is not a float",
     )
     total = format_float(add(before, increment))

@@ -4,6 +4,8 @@ Their replies follow from the values alone, so that they are the same on every n
 Redis with default settings, as programs expect, and not how Quorate stores values.
 """
 
+from functools import partial
+
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.list_value import List
@@ -16,11 +18,11 @@ from quorate.kv.table.access import ANY
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
-from quorate.protocol.replies import Reply
+from quorate.protocol.replies import OK, Reply
 
 INSPECTION = Family("generic", "How values are kept")
 _OBJECT = Subcommands[Reply]("OBJECT", "readonly generic")
@@ -32,6 +34,7 @@ _MAX_LISTPACK_VALUE = 64
 _MAX_LISTPACK_BYTES = 8192
 _LISTED_BYTES = 2
 _MEMBER_STEPS = 6
+_STATS_STEPS = 200
 
 
 def _inspected_members(value: Value) -> int:
@@ -71,10 +74,13 @@ def _encoding(value: Value) -> bytes:
     "`OBJECT ENCODING key` names the encoding that Redis would use. `REFCOUNT` is 1. How often or "
     "when a key was used is not counted.",
     level=3,
+    is_raw=True,
     keys="-",
     subcommands=_OBJECT,
 )
 def object_(context: Context, *arguments: bytes) -> Reply:
+    if len(arguments) > 2 and context.level < Since.CORRECTED_REPLIES:
+        raise CommandError("wrong number of arguments for 'object' command")
     return _OBJECT.execute(context, arguments)
 
 
@@ -102,13 +108,14 @@ def use(context: Context, key: bytes) -> Reply:
     raise CommandError("Quorate does not count when or how often a key is used")
 
 
-_OBJECT.define_help(flags="generic", wrong_length=UNKNOWN)
+_OBJECT.define_help(flags="generic", was_unknown=True)
 
 
 @INSPECTION.command(
     "MEMORY subcommand [argument ...]",
     "readonly",
-    "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up.",
+    "`MEMORY USAGE key [SAMPLES count]` is about how many bytes a key and its value take up. "
+    "`STATS` and `DOCTOR` describe all data.",
     level=3,
     keys=lambda arguments: [(key, ANY) for key in arguments[2:3]],
     subcommands=_MEMORY,
@@ -133,4 +140,41 @@ def usage(context: Context, key: bytes, *options: bytes) -> Reply:
     return context.database.size_of(key)
 
 
-_MEMORY.define_help(flags="", wrong_length=UNKNOWN)
+_of_all_data = partial(_MEMORY.define, flags="", level=7)
+
+
+@_of_all_data("STATS", "Return the computed memory of data and scripts. INFO has the process's.")
+def stats(context: Context) -> Reply:
+    keyspace = context.keyspace
+    context.spend(_STATS_STEPS + len(keyspace.scripts.functions))
+    scripts, keys = keyspace.scripts.figures(), sum(map(len, keyspace.databases))
+    return {
+        "lua.caches": scripts.script_bytes,
+        "functions.caches": scripts.library_bytes,
+        "keys.count": keys,
+        "keys.bytes-per-key": keyspace.size // keys if keys else 0,
+        "dataset.bytes": keyspace.size,
+    }
+
+
+@_of_all_data("DOCTOR", "Return a report on the size of the data and its limit.")
+def doctor(context: Context) -> Reply:
+    size, limit = context.keyspace.size, context.keyspace.max_memory
+    share = f"{100 * size // limit} % of maxmemory" if limit else "and maxmemory sets no limit"
+    return (
+        f"The data takes {size} bytes, {share}. "
+        "`quorate explain` reports any problem with the memory of a node.\n"
+    )
+
+
+@_of_all_data("MALLOC-STATS", "Return that there are no statistics of the allocator.")
+def malloc_stats(_: Context) -> Reply:
+    return "Stats not supported for the current allocator"
+
+
+@_of_all_data("PURGE", "Do nothing: removed data is freed in the background.")
+def purge(_: Context) -> Reply:
+    return OK
+
+
+_MEMORY.define_help(flags="", was_unknown=True)

@@ -35,6 +35,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, SimpleString
 from quorate.slices import in_parts, pause_point
 
@@ -376,7 +377,7 @@ def randomkey(context: Context) -> Reply:
 )
 def flushall(context: Context) -> Reply:
     context.spend(3 * _CLEAR_STEPS)
-    context.keyspace.clear()
+    context.keyspace.clear(changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH)
     return OK
 
 
@@ -388,7 +389,9 @@ def flushall(context: Context) -> Reply:
 )
 def flushdb(context: Context) -> Reply:
     context.spend(_CLEAR_STEPS)
-    context.keyspace.clear(context.database)
+    context.keyspace.clear(
+        context.database, changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH
+    )
     return OK
 
 
@@ -408,5 +411,8 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
     if not all(0 <= number < DATABASES for number in numbers):
         raise CommandError("DB index is out of range")
     context.spend(_RENAME_STEPS)
-    context.keyspace.swap(*numbers)
+    one, other = (context.keyspace.databases[number] for number in numbers)
+    changes_nothing = one is other or not (one.size or other.size)
+    if context.level < Since.WATCHES_SURVIVE_FLUSH or not changes_nothing:
+        context.keyspace.swap(*numbers)
     return OK

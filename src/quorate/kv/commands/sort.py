@@ -163,7 +163,8 @@ def _select(context: Context, key: bytes, options: SortOptions) -> list[bytes]:
     start, stop = options.limits(length)
     if not options.is_unsorted:
         return _within(_ordered(context, _load(context, value, 0, length), options), start, stop)
-    if isinstance(value, Set) and options.destination is not None:  # sorted, as in Redis
+    is_scripted = context.is_scripted and context.level >= Since.CORRECTED_REPLIES
+    if isinstance(value, Set) and (options.destination is not None or is_scripted):  # as in Redis
         members = _load(context, value, 0, length)
         return _within(_by_bytes(context, members, options), start, stop)
     if options.is_descending and not isinstance(value, Set):

@@ -146,7 +146,7 @@ class Journal:
         for old in self._strings.values():
             old.undo()
             pause_point()
-        for database in self.databases:
+        for database in self.databases[::-1]:  # a flushed one shares `Changes` with its successor
             database.restore_recorded()
         self.removed.clear()
 

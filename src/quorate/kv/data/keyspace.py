@@ -161,8 +161,12 @@ class Keyspace:
         databases[other].note_change_of_all()
         self.events.all_keys_changed()
 
-    def clear(self, only: Database | None = None) -> None:
-        """Removes all keys, or those of one database. `free` frees their memory later."""
+    def clear(self, only: Database | None = None, *, changes_all: bool = True) -> None:
+        """Removes all keys, or those of one database. `free` frees their memory later.
+
+        Unless `changes_all`, the record of changes stays as it is. A transaction still notices that
+        a watched key is gone, and that one was set and removed since.
+        """
         self._record_databases()
         for number, database in enumerate(self.databases):
             if only not in (None, database):
@@ -175,7 +179,10 @@ class Keyspace:
                 else:
                     self._drop(database)
                 self.databases[number] = self._new_database()
-            self.databases[number].note_change_of_all()
+            if changes_all:
+                self.databases[number].note_change_of_all()
+            else:
+                self.databases[number].changes = database.changes
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
         self.events.all_keys_changed()
 

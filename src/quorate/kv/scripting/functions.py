@@ -24,6 +24,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.shebang import FLAGS, library_name
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.protocol.integers import is_integer
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
 
 FUNCTIONS = Family("scripting", "Functions")
@@ -38,6 +39,10 @@ _BYTES_PER_STEP: Final = 32
 _DUMP_MARK: Final = b"QRF1"
 """A dump is this mark, a CRC-32 of the rest, and the libraries' sources in MessagePack."""
 _DUMP_HEAD_BYTES: Final = 8
+
+
+class _SurplusError(Exception):
+    """A subcommand has too many arguments. Only `function_` knows how the client has spelt it."""
 
 
 def _fcall(
@@ -89,7 +94,13 @@ def fcall_ro(context: Context, name: bytes, numkeys: bytes, *arguments: bytes) -
 )
 def function_(context: Context, *arguments: bytes) -> Reply:
     spend_on_scripts(context, _FUNCTION_STEPS * len(context.keyspace.scripts.functions))
-    return _FUNCTION.execute(context, arguments)
+    try:
+        return _FUNCTION.execute(context, arguments)
+    except _SurplusError:
+        is_as_sent = context.level >= Since.CORRECTED_REPLIES
+        raise _FUNCTION.refusal(
+            SURPLUS, arguments[0] if is_as_sent else arguments[0].upper()
+        ) from None
 
 
 def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library:
@@ -143,7 +154,7 @@ def delete(context: Context, name: bytes) -> Reply:
 @_changing("FLUSH [ASYNC | SYNC]", "Remove all libraries.")
 def flush(context: Context, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
     if surplus:
-        raise _FUNCTION.refusal(SURPLUS, b"FLUSH")
+        raise _SurplusError
     if mode.upper() not in {b"ASYNC", b"SYNC"}:
         raise CommandError("FUNCTION FLUSH only supports SYNC|ASYNC option")
     context.keyspace.scripts.set_libraries(())
@@ -220,7 +231,7 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
     if context.keyspace.is_full:
         raise out_of_memory()
     if surplus:
-        raise _FUNCTION.refusal(SURPLUS, b"RESTORE")
+        raise _SurplusError
     store, policy = context.keyspace.scripts, policy.upper()
     if policy not in {b"APPEND", b"REPLACE", b"FLUSH"}:
         raise CommandError(

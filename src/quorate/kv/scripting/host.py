@@ -186,7 +186,7 @@ class ScriptHost:
         if check is not None:
             self.steps += _CHECK_STEPS * len(arguments)
             try:
-                check(command, arguments)
+                check(command, arguments, self._context.level)
             except CommandError as error:
                 raise CommandError(f"ACL failure in script: {error.text}") from None
 

@@ -105,12 +105,17 @@ class Definition:
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
-    def permission(self, arguments: list[bytes]) -> tuple[str, tuple[str, ...]]:
-        """Returns the name of a call in rules, such as `get` or `client|id`, and its categories."""
+    def permission(
+        self, arguments: list[bytes], level: int | None = None
+    ) -> tuple[str, tuple[str, ...]]:
+        """Returns the name of a call in rules, such as `get` or `client|id`, and its categories.
+
+        An entry passes its level, at which the subcommands of later levels have no name.
+        """
         subcommands = self.subcommands
         if subcommands is not None and subcommands.has_rules and len(arguments) > 1:
             subcommand = subcommands.find(arguments[1])
-            if subcommand is not None:
+            if subcommand is not None and (level is None or subcommand.level <= level):
                 return subcommand.name, subcommand.categories
         return self.name, self.categories
 

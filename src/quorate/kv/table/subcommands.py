@@ -11,10 +11,11 @@ The command's own function calls `execute`, after whatever all of its subcommand
 import re
 from collections.abc import Callable, Sequence
 from enum import Enum
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.access import categories_of
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, SimpleString
 
 ResultT = TypeVar("ResultT")
@@ -28,6 +29,11 @@ _LONGEST_NAME: Final = 32
 _optional_part = re.compile(r"\[.*\]").sub
 
 
+class _HasLevel(Protocol):
+    @property
+    def level(self) -> int: ...
+
+
 class Subcommand(NamedTuple):
     """One form of a subcommand. Its forms differ in their number of arguments.
 
@@ -39,7 +45,9 @@ class Subcommand(NamedTuple):
         traits: the traits that it adds to those of its command.
         is_listed: whether `HELP` shows it.
         wrong_length: the error for a wrong number of arguments; empty if any number will do.
+        was_unknown: whether levels before `Since.CORRECTED_REPLIES` answer `UNKNOWN` instead.
         least_length: the minimum number of arguments, including the subcommand's name.
+        level: the feature level that adds it, if that is later than its command's.
     """
 
     name: str
@@ -49,7 +57,9 @@ class Subcommand(NamedTuple):
     traits: tuple[Enum, ...]
     is_listed: bool
     wrong_length: str
+    was_unknown: bool
     least_length: int
+    level: int
 
     def takes(self, length: int) -> bool:
         """Whether a call may have this length. The function itself limits optional arguments."""
@@ -88,6 +98,8 @@ class Subcommands(Generic[ResultT]):
         flags: str | None = None,
         is_listed: bool = True,
         wrong_length: str | None = None,
+        was_unknown: bool = False,
+        level: int = 1,
     ) -> Callable[[Callable[..., ResultT | Reply]], Callable[..., ResultT | Reply]]:
         """Returns a decorator for a function that gets the context and the further arguments."""
         name = syntax.partition(" ")[0]
@@ -99,7 +111,9 @@ class Subcommands(Generic[ResultT]):
             traits,
             is_listed,
             (self._error or WRONG_NUMBER) if wrong_length is None else wrong_length,
+            was_unknown,
             len(_optional_part("", syntax).split()),
+            level,
         )
 
         def add(run: Callable[..., ResultT | Reply]) -> Callable[..., ResultT | Reply]:
@@ -109,14 +123,26 @@ class Subcommands(Generic[ResultT]):
 
         return add
 
-    def define_help(self, *, flags: str | None = None, wrong_length: str | None = None) -> None:
+    def define_help(
+        self,
+        *,
+        flags: str | None = None,
+        wrong_length: str | None = None,
+        was_unknown: bool = False,
+    ) -> None:
         """Defines `HELP`, which answers as in Redis. Call it after all other definitions."""
-        self.define("HELP", "Print this help.", flags=flags, wrong_length=wrong_length)(self._help)
+        self.define(
+            "HELP",
+            "Print this help.",
+            flags=flags,
+            wrong_length=wrong_length,
+            was_unknown=was_unknown,
+        )(self._help)
 
-    def _help(self, *_: object) -> Reply:
+    def _help(self, context: _HasLevel, *_: bytes) -> Reply:
         lines = [f"{self._command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
         for form in self.forms:
-            if form.is_listed:
+            if form.is_listed and form.level <= context.level:
                 lines += [form.syntax or "(no subcommand)", f"    {form.summary}"]
         return [SimpleString(line) for line in lines]
 
@@ -137,15 +163,16 @@ class Subcommands(Generic[ResultT]):
         """Returns the error for an argument that names no subcommand."""
         return self.refusal(self._error or UNKNOWN, given)
 
-    def execute(self, context: object, arguments: Sequence[bytes]) -> ResultT | Reply:
+    def execute(self, context: _HasLevel, arguments: Sequence[bytes]) -> ResultT | Reply:
         """Runs the subcommand that the first argument names."""
         forms = self._runs.get(arguments[0].upper() if arguments else None)
-        if forms is None:
+        if forms is None or forms[0][0].level > context.level:
             raise self.unknown(arguments[0])
         for form, run in forms:
             if form.takes(len(arguments)):
                 return run(context, *arguments[1:])
-        raise self.refusal(form.wrong_length, arguments[0])
+        is_unknown = form.was_unknown and context.level < Since.CORRECTED_REPLIES
+        raise self.refusal(UNKNOWN if is_unknown else form.wrong_length, arguments[0])
 
     def refusal(self, text: str, given: bytes) -> CommandError:
         """Returns an error such as `SURPLUS` for a subcommand as the client has spelt it."""

@@ -12,6 +12,8 @@ import ipaddress
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 
+from quorate.protocol.addresses import unix_path
+
 FREE_FAILURES = 5
 FIRST_PAUSE_US = 10_000
 """It doubles with each further failure."""
@@ -74,7 +76,8 @@ def _fingerprint(guess: tuple[bytes, bytes]) -> bytes:
 
 
 def _host(address: str) -> str:
-    return origin_of(address.rpartition(":")[0].strip("[]"))
+    """Returns the origin of a client. All clients of the Unix socket have the same."""
+    return unix_path(address) or origin_of(address.rpartition(":")[0].strip("[]"))
 
 
 def origin_of(host: str) -> str:

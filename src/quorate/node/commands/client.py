@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from quorate.kv.errors import CommandError, printable
-from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name
@@ -56,7 +56,7 @@ def kill_one(context: NodeContext, address: bytes) -> Reply:
     "KILL <option> <value> [<option> <value> [...]]",
     "Kill connections. Options are ADDR, LADDR, ID, TYPE, USER and SKIPME (yes|no).",
     flags=_ADMIN,
-    wrong_length=UNKNOWN,
+    was_unknown=True,
 )
 def kill(context: NodeContext, *options: bytes) -> Reply:
     tests: list[Callable[[Connection], bool]] = []

@@ -1,19 +1,38 @@
 """`COMMAND`: the commands of this node as their definitions describe them."""
 
 import functools
+from collections.abc import Sequence
 
+from quorate.kv.errors import CommandError, printable
+from quorate.kv.glob import glob_matches
+from quorate.kv.table.access import ANY, READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.table.arguments import Argument
 from quorate.kv.table.definition import Definition
-from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.kv.table.parsing import syntax_error
+from quorate.kv.table.subcommands import Subcommands
+from quorate.node.auth.permissions import unknown_subcommand
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.requests import Immediate
 from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.parsing.table import CommandTable
-from quorate.protocol.replies import Reply, SimpleString
+from quorate.protocol.replies import Reply, Shape, Shaped, SimpleString
+from quorate.slices import in_parts
 from quorate.wire.resp_reply import RespVersion, encode_array, encode_null, encode_reply
 
 INTROSPECTION = NodeFamily("server", "The commands themselves")
 _COMMAND = Subcommands[Immediate]("COMMAND", "connection")
+
+_MAX_PATTERN_BYTES = 256
+_KEY_FLAGS = {
+    rights: Shaped(Shape.SET, [SimpleString(flag) for flag in flags.split()])
+    for rights, flags in {
+        ANY: "RO",
+        READ: "RO access",
+        WRITE: "RW update",
+        READ | WRITE: "RW access update",
+    }.items()
+}
+"""A definition has only the rights that a key needs. Redis also tells the kinds of write apart."""
 
 
 @INTROSPECTION.command(
@@ -45,6 +64,67 @@ def docs(context: NodeContext, *names: bytes) -> "Reply | Immediate":
     return {command.name: _doc(command) for command in found if command is not None}
 
 
+@_COMMAND.define("GETKEYS <command> [<argument> ...]", "Return the keys of a call.")
+def getkeys(context: NodeContext, *call: bytes) -> Reply:
+    return [key for part in in_parts(_keys_of(context, [*call])) for key, _ in part]
+
+
+@_COMMAND.define(
+    "GETKEYSANDFLAGS <command> [<argument> ...]", "Return the keys of a call, and how it uses each."
+)
+def getkeysandflags(context: NodeContext, *call: bytes) -> Reply:
+    keys = _keys_of(context, [*call])
+    return [[key, _KEY_FLAGS[rights]] for part in in_parts(keys) for key, rights in part]
+
+
+def _keys_of(context: NodeContext, call: list[bytes]) -> UsedKeys:
+    command = context.parser.commands.get(call[0].upper())
+    if command is None or unknown_subcommand(command, call):
+        raise CommandError("Invalid command specified")
+    call[0] = call[0].upper()
+    subcommand = command.subcommands.find(call[1]) if command.subcommands and call[1:] else None
+    if subcommand is None:
+        has_keys, arity = _has_key(command.syntax.arguments), command.syntax.arity
+        is_whole = len(call) == arity or len(call) >= -arity > 0
+    else:
+        has_keys = any(word.strip("<>") == "key" for word in subcommand.syntax.split())
+        is_whole = subcommand.takes(len(call) - 1)
+    if not has_keys:
+        raise CommandError("The command has no key arguments")
+    if not is_whole:
+        raise CommandError("Invalid number of arguments specified for command")
+    keys = [each for each in command.used_keys(call) if each[1] != READ_ALL]  # a pattern is no key
+    if not keys and not command.is_scripting:
+        raise CommandError("Invalid arguments specified for command")
+    return keys
+
+
+def _has_key(arguments: Sequence[Argument]) -> bool:
+    return any(each.type == "key" or _has_key(each.parts) for each in arguments)
+
+
+@_COMMAND.define(
+    "LIST [FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]",
+    "Return the names of commands and subcommands.",
+)
+def list_(context: NodeContext, *options: bytes) -> Reply:
+    names = _categories_by_name(context.parser.table, context.level)
+    match [option.lower() for option in options[:4]]:
+        case []:
+            return [*names]
+        case [b"filterby", b"module", _]:
+            return []
+        case [b"filterby", b"aclcat", category]:
+            wanted = printable(category)
+            return [name for name, categories in names.items() if wanted in categories]
+        case [b"filterby", b"pattern", pattern] if len(pattern) <= _MAX_PATTERN_BYTES:
+            return [name for name in names if glob_matches(pattern, name)]
+        case [b"filterby", b"pattern", _]:
+            raise CommandError(f"COMMAND LIST takes a pattern of up to {_MAX_PATTERN_BYTES} bytes")
+        case _:
+            raise syntax_error()
+
+
 @_COMMAND.define("INFO [<command> ...]", "Return details about commands.")
 def info(context: NodeContext, *names: bytes) -> Immediate:
     descriptions = _descriptions(context.parser.table, context.level)
@@ -53,7 +133,7 @@ def info(context: NodeContext, *names: bytes) -> Immediate:
     return Immediate(encode_array(found))
 
 
-_COMMAND.define_help(wrong_length=UNKNOWN)
+_COMMAND.define_help(was_unknown=True)
 
 
 # Encoded once, because a client can request all of them with a few bytes.
@@ -63,6 +143,17 @@ _COMMAND.define_help(wrong_length=UNKNOWN)
 def _descriptions(table: CommandTable, level: int) -> dict[bytes, bytes]:
     """Returns the descriptions by name. They are identical in RESP2 and RESP3."""
     return {name: encode_reply(_description(each), 2) for name, each in table.at(level).items()}
+
+
+@functools.cache
+def _categories_by_name(table: CommandTable, level: int) -> dict[bytes, tuple[str, ...]]:
+    found: dict[bytes, tuple[str, ...]] = {}
+    for command in table.at(level).values():
+        found[command.name.encode()] = command.categories
+        if command.subcommands is not None and command.subcommands.has_rules:
+            forms = [form for form in command.subcommands.forms if form.level <= level]
+            found |= {form.name.encode(): form.categories for form in forms if form.syntax}
+    return found
 
 
 @functools.cache

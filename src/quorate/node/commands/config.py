@@ -9,7 +9,7 @@ from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
 from quorate.kv.glob import glob_matches
 from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, shown_settings
-from quorate.kv.table.subcommands import UNKNOWN, WRONG_NUMBER, Subcommands
+from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import Write
@@ -109,7 +109,7 @@ def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
     "RESETSTAT",
     "Count from 0 again what INFO shows, and the durations and errors of commands.",
     Trait.AUDITED,
-    wrong_length=UNKNOWN,
+    was_unknown=True,
 )
 def resetstat(context: NodeContext) -> Reply:
     context.node.statistics.reset()
@@ -122,13 +122,13 @@ def rewrite(_: NodeContext) -> Reply:
     raise CommandError("The server is running without a config file")
 
 
-_CONFIG.define_help(flags="", wrong_length=UNKNOWN)
+_CONFIG.define_help(flags="", was_unknown=True)
 
 
 def _settings(context: NodeContext) -> dict[str, str]:
     """Returns the settings with which a Redis server would behave like this node."""
     level, meter, figures = context.level, context.node.meter, context.node.overview.figures
-    limits = context.node.limits.at_level(level)
+    limits, info = context.node.limits.at_level(level), context.node.overview.info
     longest = limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
     settings = {
         "appendfsync": "always",
@@ -136,15 +136,20 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "cluster-enabled": "no",
         "databases": str(databases_at(level)),
         "latency-monitor-threshold": str(meter.events.threshold_ms),
+        "latency-tracking": "yes",
+        "latency-tracking-info-percentiles": "50 99 99.9",
         "maxclients": str(limits.max_connections),
         "maxmemory-policy": "noeviction",
         "notify-keyspace-events": "",
+        "port": str(info.client_port),
         "proto-max-bulk-len": str(longest),
         "requirepass": "",
         "save": "",
         "slowlog-log-slower-than": str(meter.slow_log.threshold_us),
         "slowlog-max-len": str(meter.slow_log.max_length),
+        "stop-writes-on-bgsave-error": "no",
         "timeout": "0",
+        "unixsocket": info.unix_socket,
     }
     return dict(sorted((settings | shown_settings(figures.settings, level)).items()))
 

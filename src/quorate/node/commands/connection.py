@@ -45,7 +45,9 @@ def select(context: NodeContext, index: bytes) -> Reply:
 )
 def reset(context: NodeContext) -> Reply:
     context.node.meter.monitors.remove(context.connection)
-    context.connection.state = ConnectionState()
+    old, new = context.state, ConnectionState()
+    new.library, new.library_version = old.library, old.library_version
+    context.connection.state = new
     return SimpleString("RESET")
 
 

@@ -7,7 +7,7 @@ the leader, or no master, after which the client asks the next sentinel.
 """
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.subcommands import UNKNOWN, Subcommands
+from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import NodeFamily
@@ -45,7 +45,7 @@ def master(context: NodeContext, name: bytes) -> Reply:
     return _master(address, context.node.overview)
 
 
-@_SENTINEL.define("MASTERS", "The same in a list.", wrong_length=UNKNOWN)
+@_SENTINEL.define("MASTERS", "The same in a list.", was_unknown=True)
 def masters(context: NodeContext) -> Reply:
     address = context.node.overview.master_address
     return [] if address is None else [_master(address, context.node.overview)]

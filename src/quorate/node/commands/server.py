@@ -1,10 +1,10 @@
-"""`TIME`, `WAIT`, the commands on snapshots, and `SWAPDB` at level 1."""
+"""`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, and `SWAPDB` at level 1."""
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
 from quorate.node.parsing.definition import NodeFamily
-from quorate.protocol.integers import matches_integer
+from quorate.protocol.integers import is_integer, matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 SERVER = NodeFamily("server", "The node")
@@ -21,13 +21,32 @@ def time(context: NodeContext) -> Reply:
 )
 def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
     parse_integer(numreplicas)
+    _check_timeout(timeout)
+    return context.node.overview.majority - 1
+
+
+@SERVER.command(
+    "WAITAOF numlocal numreplicas timeout",
+    "noscript @connection",
+    "On how many disks each write is synced: 1, and the number of further ones.",
+)
+def waitaof(context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
+    """Needs no wait: a write is answered only when a majority has synced it."""
+    if parse_integer(numlocal) not in {0, 1}:
+        raise CommandError("value is out of range, value must between 0 and 1")
+    if not is_integer(numreplicas) or int(numreplicas) < 0:
+        raise CommandError("value is out of range, must be positive")
+    _check_timeout(timeout)
+    return [1, context.node.overview.majority - 1]
+
+
+def _check_timeout(timeout: bytes) -> None:
     try:
         timeout_ms = parse_integer(timeout)
     except CommandError:
         raise CommandError("timeout is not an integer or out of range") from None
     if timeout_ms < 0:
         raise CommandError("timeout is negative")
-    return context.node.overview.majority - 1
 
 
 @SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")

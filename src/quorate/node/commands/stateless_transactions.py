@@ -96,7 +96,7 @@ def watch(context: NodeContext) -> Read:
 def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     watched, begin = _watched_in(arguments, 0)
     calls = [(0, call) for call in _calls_in(parser, arguments, begin, None)]
-    transactions.check(watched, calls, user)
+    transactions.check(watched, calls, user, parser.level)
 
 
 @STATELESS_TRANSACTIONS.command(

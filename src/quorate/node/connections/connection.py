@@ -164,7 +164,9 @@ class Connection:
 
     Attributes:
         id: number of the connection at this node, never reused.
-        addresses: the client's address, and the local address that it connected to.
+        addresses: the client's address, and the local address that it connected to. Both are
+            `PATH:0` on a Unix socket.
+        descriptor: the file descriptor of its socket; -1 if it has none.
         opened_at: when it connected, in microseconds.
         active_at: when it last sent something.
         answered_at: when it last got an outcome while long commands kept the node busy.
@@ -209,6 +211,7 @@ class Connection:
         "closing",
         "command",
         "command_name",
+        "descriptor",
         "final_reply",
         "id",
         "is_gone",
@@ -240,6 +243,7 @@ class Connection:
     ) -> None:
         self.id = connection_id
         self.addresses = addresses
+        self.descriptor = -1
         self.opened_at = self.active_at = now
         self.answered_at = 0
         self.served_at: int | None = None
@@ -311,6 +315,16 @@ class Connection:
     def output_bytes(self) -> int:
         """How many bytes of replies are not yet passed to the driver."""
         return self._output_bytes
+
+    @property
+    def queued_replies(self) -> int:
+        """How many replies are ready for the driver."""
+        return len(self._output)
+
+    @property
+    def unsent_bytes(self) -> int:
+        """How many bytes of replies the driver has, and the client's socket has not taken."""
+        return self._memory.unsent_bytes(self.id)
 
     @property
     def has_output(self) -> bool:

@@ -2,6 +2,7 @@
 
 from quorate.kv.errors import CommandError
 from quorate.node.connections.connection import Connection
+from quorate.protocol.addresses import unix_path
 
 _MAX_NAME_BYTES = 1024  # a name is kept in memory for as long as its connection
 
@@ -9,28 +10,54 @@ _MAX_NAME_BYTES = 1024  # a name is kept in memory for as long as its connection
 def describe_client(client: Connection, now: int) -> str:
     """Returns the line of `CLIENT LIST`."""
     state, transactions = client.state, client.state.transactions
+    input_bytes = client.parser.kept_bytes + client.pending_bytes + transactions.kept_bytes
+    output_bytes = client.output_bytes + client.unsent_bytes
     fields: dict[str, int | str] = {
         "id": client.id,
         "addr": client.addresses[0],
         "laddr": client.addresses[1],
+        "fd": client.descriptor,
         "name": state.name.decode(),
         "age": (now - client.opened_at) // 1_000_000,
         "idle": (now - client.active_at) // 1_000_000,
-        "flags": "O" * state.is_monitor + "x" * (transactions.queue is not None) or "N",
+        "flags": _flags(client),
         "db": state.database or 0,
         "sub": 0,
         "psub": 0,
+        "ssub": 0,
         "multi": -1 if transactions.queue is None else transactions.length,
         "watch": len(transactions.watched),
         "qbuf": client.parser.kept_bytes,
-        "omem": client.output_bytes,
-        "cmd": "" if client.command is None else client.command.name,
+        "qbuf-free": 0,  # a connection has no buffers of a fixed size
+        "argv-mem": client.pending_bytes,
+        "multi-mem": transactions.kept_bytes,
+        "rbs": 0,
+        "rbp": 0,
+        "obl": 0,
+        "oll": client.queued_replies,
+        "omem": output_bytes,
+        "tot-mem": input_bytes + output_bytes,
+        "events": "r" * (not client.closing) + "w" * (not client.is_writable),
+        "cmd": client.command_name or "NULL",
         "user": state.user_name.decode(errors="replace"),
+        "redir": -1,
         "resp": state.protocol,
         "lib-name": state.library.decode(),
         "lib-ver": state.library_version.decode(),
     }
     return " ".join(f"{name}={value}" for name, value in fields.items())
+
+
+def _flags(client: Connection) -> str:
+    """Returns the letters of Redis, in its order."""
+    state = client.state
+    flags = {
+        "O": state.is_monitor,
+        "x": state.transactions.queue is not None,
+        "c": client.closing,
+        "U": bool(unix_path(client.addresses[0])),
+    }
+    return "".join(letter for letter, is_set in flags.items() if is_set) or "N"
 
 
 def connection_name(name: bytes) -> bytes:

@@ -31,7 +31,7 @@ def _server(node: Sources) -> Fields:
         "process_id": status.pid,
         "process_supervised": "no",
         "run_id": status.data_id,
-        "tcp_port": parse_address(status.client_address).port if status.client_address else 0,
+        "tcp_port": node.info.client_port,
         "server_time_usec": node.date_ms * 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // 86_400,

@@ -11,6 +11,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.shown_arguments import shown_arguments
+from quorate.protocol.addresses import unix_path
 
 MAX_MONITORS: Final = 8
 MONITOR_ARGUMENTS: Final = 128
@@ -83,5 +84,7 @@ def _line(client: Connection, arguments: list[bytes], date_us: int) -> bytes:
     shown = shown_arguments(arguments, MONITOR_ARGUMENTS, MONITOR_ARGUMENT_BYTES)
     quoted = '" "'.join([word.decode("latin-1").translate(_ESCAPES) for word in shown])
     seconds, microseconds = divmod(date_us, 1_000_000)
-    origin = f"{client.state.database or 0} {client.addresses[0]}"
+    path = unix_path(client.addresses[0])
+    address = f"unix:{path}" if path else client.addresses[0]
+    origin = f"{client.state.database or 0} {address}"
     return f'+{seconds}.{microseconds:06} [{origin}] "{quoted}"\r\n'.encode()

@@ -4,6 +4,7 @@ import asyncio
 import ssl
 from typing import Any, Final, cast
 
+from quorate.protocol.addresses import unix_address
 from quorate.runtime.tls.session import TlsSession
 from quorate.server.ports.clients import Clients
 from quorate.server.ports.read_ahead import ReadAhead
@@ -53,10 +54,8 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._replies = ReplyWriter(self._transport, self._tls)
         # So that the transport reports all that it holds: the node counts it for all its clients.
         self._transport.set_write_buffer_limits(high=0)
-        sides = [transport.get_extra_info(side) for side in ("peername", "sockname")]
-        self._connection = self._clients.connected(
-            self, (shown_address(sides[0]), shown_address(sides[1]))
-        )
+        descriptor = transport.get_extra_info("socket").fileno()
+        self._connection = self._clients.connected(self, _addresses(transport), descriptor)
 
     def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
         """Starts with a connection from which `server.ports.handshakes` has read this data."""
@@ -163,8 +162,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._read_ahead.replies_blocked()
 
     def _refuse_rest(self) -> None:
-        address = shown_address(self._transport.get_extra_info("peername"))
-        self._clients.refuse_rest(self._connection, address)
+        self._clients.refuse_rest(self._connection, _addresses(self._transport)[0])
 
     def resume_writing(self) -> None:
         """Resumes writing, and reports what is still unsent."""
@@ -248,6 +246,14 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._read_ahead.resume()
         elif not self._is_closing:
             self._transport.resume_reading()
+
+
+def _addresses(transport: asyncio.BaseTransport) -> tuple[str, str]:
+    """Returns the client's address and the local one."""
+    own = transport.get_extra_info("sockname")
+    if isinstance(own, str):  # a Unix socket, whose clients have no address of their own
+        return unix_address(own), unix_address(own)
+    return shown_address(transport.get_extra_info("peername")), shown_address(own)
 
 
 def shown_address(address: tuple[Any, ...] | None) -> str:

@@ -73,12 +73,15 @@ class Clients:
 
     # ------------------------------------------------------------------ from their sockets
 
-    def connected(self, client: ClientConnection, addresses: tuple[str, str] = ("", "")) -> int:
+    def connected(
+        self, client: ClientConnection, addresses: tuple[str, str] = ("", ""), descriptor: int = -1
+    ) -> int:
         """Adds a client; returns the id of its connection.
 
         `addresses` are the client's address, and the local address that it connected to.
+        `descriptor` is that of its socket.
         """
-        connection = self._gateway.open_connection(addresses, monotonic_us())
+        connection = self._gateway.open_connection(addresses, monotonic_us(), descriptor)
         self._clients[connection] = client
         if self._gateway.is_unauthenticated(connection):
             self._unauthenticated.add(connection)

@@ -21,6 +21,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
@@ -100,6 +101,11 @@ def _range(length: int, arguments: tuple[bytes, ...]) -> tuple[int, int]:
     return bits * start, bits * min(end + 1, units)
 
 
+def _is_reversed_from_end(arguments: tuple[bytes, ...]) -> bool:
+    """Whether a valid range is empty, even if `_range` moves both ends to the first position."""
+    return bool(arguments) and parse_integer(arguments[1]) < parse_integer(arguments[0]) < 0
+
+
 def _parts(context: Context, start: int, end: int) -> Iterator[tuple[int, int]]:
     """Cuts a range of bits into shorter ones, with pause points between them."""
     if start < end:
@@ -133,6 +139,8 @@ def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
         raise syntax_error()
     value = string_in(context, key) or b""
     start, end = _range(len(value), arguments)
+    if context.level >= Since.CORRECTED_REPLIES and _is_reversed_from_end(arguments):
+        return 0
     context.spend(max(0, end - start) // 8 // _CONVERTED_PER_STEP)
     return sum(_bits(value, first, stop).bit_count() for first, stop in _parts(context, start, end))
 

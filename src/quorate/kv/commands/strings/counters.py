@@ -3,7 +3,14 @@
 from typing import Final
 
 from quorate.kv.commands.strings.basic import check_room, string_in
-from quorate.kv.commands.strings.long_double import LONGEST_FLOAT, add, format_float, parse_float
+from quorate.kv.commands.strings.long_double import (
+    LONGEST_FLOAT,
+    NOT_FINITE,
+    add,
+    format_float,
+    is_infinity,
+    parse_float,
+)
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
@@ -11,6 +18,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
 COUNTERS = Family("string", "Numbers in strings")
@@ -94,8 +102,13 @@ def incrbyfloat(context: Context, key: bytes, number: bytes) -> Reply:
     database = context.database
     old = string_in(context, key)
     context.spend(_FLOAT_STEPS)
-    before = parse_float(b"0" if old is None else _beginning(old, LONGEST_FLOAT))
-    total = format_float(add(before, parse_float(number)))
+    before = b"0" if old is None else _beginning(old, LONGEST_FLOAT)
+    if context.level >= Since.CORRECTED_REPLIES and (is_infinity(before) or is_infinity(number)):
+        for text in (before, number):
+            if not is_infinity(text):
+                parse_float(text)  # an invalid number is reported first
+        raise CommandError(NOT_FINITE)
+    total = format_float(add(parse_float(before), parse_float(number)))
     check_room(context, key, len(total))
     database.set(key, total, None if old is None else database.deadline(key))
     context.notify(EventClass.STRING, b"incrbyfloat", key)

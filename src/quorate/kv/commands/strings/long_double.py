@@ -17,6 +17,10 @@ _LARGEST = 10**600
 """Greater numbers are refused; Redis goes on to about 10**4932. Python can convert this many digits
 whatever `PYTHONINTMAXSTRDIGITS` says."""
 
+_INFINITIES = (b"inf", b"+inf", b"-inf", b"infinity", b"+infinity", b"-infinity")
+_LONGEST_INFINITY = 9
+NOT_FINITE = "increment would produce NaN or Infinity"
+
 _is_decimal = re.compile(rb"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,3})?").fullmatch
 
 
@@ -33,6 +37,11 @@ def parse_float(text: bytes) -> Fraction:
     raise CommandError("value is not a valid float")
 
 
+def is_infinity(text: bytes) -> bool:
+    """Whether Redis reads a text as an infinite number, which `parse_float` refuses."""
+    return len(text) <= _LONGEST_INFINITY and text.lower() in _INFINITIES
+
+
 def add(one: Fraction, other: Fraction) -> Fraction:
     """Returns the sum as a `long double`.
 
@@ -41,7 +50,7 @@ def add(one: Fraction, other: Fraction) -> Fraction:
     """
     total = _rounded(one + other)
     if abs(total) >= _LARGEST:
-        raise CommandError("increment would produce NaN or Infinity")
+        raise CommandError(NOT_FINITE)
     return total
 
 
