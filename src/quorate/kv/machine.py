@@ -6,7 +6,9 @@ are in `old_levels`.
 """
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Final
+from zlib import crc32
 
 import msgspec
 
@@ -15,7 +17,7 @@ from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChan
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import Event, SettingsChanged
+from quorate.kv.data.events import Event, KeysRead, SettingsChanged
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import (
     DATABASES,
@@ -24,6 +26,7 @@ from quorate.kv.data.keyspace import (
     Keyspace,
 )
 from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.eviction.evictor import Evictor
 from quorate.kv.formats import short_writes
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.formats.entries import (
@@ -35,8 +38,10 @@ from quorate.kv.formats.entries import (
     LoggedCommand,
     LoggedTransaction,
     LongTransaction,
+    MarkReads,
     ProposeMaxMemory,
     SetMaxMemory,
+    Shrink,
     Watched,
     encode_reply,
 )
@@ -59,6 +64,16 @@ _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
+_NEEDS_NO_ROOM: Final = (
+    SetUser,
+    DeleteUsers,
+    SetAdmin,
+    SetMaxMemory,
+    ChangeSettings,
+    ProposeMaxMemory,
+    MarkReads,
+    Shrink,
+)
 
 
 class KeyValueMachine:
@@ -91,6 +106,7 @@ class KeyValueMachine:
         self._queries = 0
         self._date_ms = 0
         self._context = Context(self._keyspace, steps_per_pause)
+        self._evictor = Evictor(self._context, self._count_steps)
         self._set_users(FIRST_USERS)
         self._noted_counts: dict[int, tuple[int, int, int]] = {}
         self._note_figures()
@@ -155,6 +171,8 @@ class KeyValueMachine:
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
             keyspace.databases[0].set(decoded.key, decoded.value)
+            if keyspace.marks.has_table:
+                keyspace.marks.note_use(crc32(decoded.key))
             if self._level >= Since.WORK_CEILING:
                 self._count_steps(COMMAND_STEPS + len(command) // COPIED_PER_STEP)
             elif keyspace.max_memory:
@@ -162,9 +180,16 @@ class KeyValueMachine:
             return OK_REPLY
         if not is_short:
             pause_point()
+        if keyspace.evicts and not isinstance(decoded, _NEEDS_NO_ROOM):
+            self._context.position = self._position  # for the evictor's random numbers
+            execute = partial(self._apply_and_count, decoded, len(command))
+            return self._evictor.run_write(execute, len(command))
+        return self._apply_and_count(decoded, len(command))
+
+    def _apply_and_count(self, write: AnyWrite, size: int) -> bytes:
         self._context.steps = 0
         try:
-            reply = self._apply(decoded, len(command))
+            reply = self._apply(write, size)
         except CommandError as error:
             reply = encode_reply(ErrorReply(error.code, error.text))
         if self._level >= Since.WORK_CEILING:
@@ -186,6 +211,8 @@ class KeyValueMachine:
             return self._change_settings(write)
         if isinstance(write, ProposeMaxMemory):
             return self._set_default_max_memory(write)
+        if isinstance(write, (MarkReads, Shrink)):
+            return self._keep_up_cache(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
             return short_writes.apply(write, self._keyspace)
         return self._execute(as_request(write), size)
@@ -196,7 +223,7 @@ class KeyValueMachine:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
             return False
-        if self._keyspace.notifier.classes:
+        if self._keyspace.notifier.classes or self._keyspace.evicts:
             return False
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True
@@ -233,6 +260,15 @@ class KeyValueMachine:
         self._keyspace.configure(settings)
         return encode_reply(1)
 
+    def _keep_up_cache(self, write: MarkReads | Shrink) -> bytes:
+        if self._level < Since.EVICTION:
+            return MALFORMED_REPLY
+        self._begin(0)
+        if isinstance(write, Shrink):
+            return encode_reply(int(self._evictor.shrink()))
+        self._evictor.mark_reads(write.key_hashes)
+        return OK_REPLY
+
     def _set_users(self, users: Users) -> None:
         self.users = users
         self._unrestricted = users.unrestricted
@@ -248,6 +284,7 @@ class KeyValueMachine:
         context.database = self._keyspace.databases[database]
         context.time_ms = self._keyspace.clock.now_ms
         context.position = self._position = self._position + 1
+        context.marks_uses = self._keyspace.marks.has_table
         return context
 
     def _execute_transaction(
@@ -352,6 +389,7 @@ class KeyValueMachine:
         self._queries -= 1
         # Each read between two entries gets random numbers of its own.
         context.position = self._queries
+        context.marks_uses = False
         user = query.user
         try:
             if user is not None and self._must_check(user):
@@ -364,10 +402,18 @@ class KeyValueMachine:
             count_hits(
                 self._keyspace.counts, query.command, query.arguments, reply, context.database
             )
+        if self._keyspace.reports_reads:
+            self._report_read(query)
         # A command that returns an array has paid for it.
         if type(reply) is bytes and self._level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
+
+    def _report_read(self, query: Query) -> None:
+        if query.touches or query.command.name == "touch":
+            key_hashes = query.command.used_hashes(self._context, query.arguments)
+            if key_hashes:
+                self._keyspace.events.add(KeysRead(key_hashes))
 
     # ------------------------------------------------------------------ for the node
 

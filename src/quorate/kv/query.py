@@ -17,6 +17,7 @@ class Query(msgspec.Struct, frozen=True, gc=False):
         database: the number of the connection's database.
         max_reply_bytes: a reply must not be larger.
         user: the id of the sender; None for the node itself.
+        touches: whether it counts as a use of its keys, which protects them from eviction.
     """
 
     command: Command
@@ -24,6 +25,7 @@ class Query(msgspec.Struct, frozen=True, gc=False):
     database: int = 0
     max_reply_bytes: int = 32 * 1024 * 1024
     user: str | None = None
+    touches: bool = False
 
 
 class Figures(msgspec.Struct, frozen=True):
@@ -43,6 +45,13 @@ class Figures(msgspec.Struct, frozen=True):
     settings: ClusterSettings
     scripts: ScriptFigures = ScriptFigures()
     waiting_to_be_freed: int = 0
+
+    @property
+    def can_evict(self) -> bool:
+        """Whether the policy would find keys to evict at the limit."""
+        is_volatile = self.settings.eviction_policy.is_volatile
+        has_deadlines = any(expiring for _, expiring, _ in self.databases)
+        return self.settings.evicts and (has_deadlines or not is_volatile)
 
 
 def read(*arguments: bytes, database: int = 0) -> Query:

@@ -16,6 +16,7 @@ from quorate.kv.formats.entries import (
     LongCommand,
     LongTransaction,
     SettingsChange,
+    Upkeep,
     encode_request,
 )
 from quorate.kv.formats.short_writes import ShortWrite
@@ -24,14 +25,20 @@ from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
 AnyWrite = (
-    ShortWrite | LoggedCommand | LoggedTransaction | LongTransaction | UserChange | SettingsChange
+    ShortWrite
+    | LoggedCommand
+    | LoggedTransaction
+    | LongTransaction
+    | UserChange
+    | SettingsChange
+    | Upkeep
 )
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | SettingsChange
+    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | SettingsChange | Upkeep
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LongCommand | LongTransaction | UserChange | SettingsChange
+    ShortWrite | LongCommand | LongTransaction | UserChange | SettingsChange | Upkeep
 ).decode
 
 

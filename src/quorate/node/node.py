@@ -15,10 +15,11 @@ from functools import partial
 import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
-from quorate.kv.data.events import ScriptLogged, SettingsChanged, WorkMeasured
+from quorate.kv.data.events import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
+from quorate.node.cache_upkeep import CacheUpkeep
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
@@ -174,6 +175,9 @@ class Node:
             memory_bytes=info.memory_bytes,
             measure=lambda: self.overview.figures,
         )
+        self._cache = CacheUpkeep(
+            self.raft, self.gateway.node_writes, self.meter.keys, lambda: self.overview.figures
+        )
         if self.raft.current_term > 0:
             self.gateway.restarted(now)
         self._serving = self.overview.serving
@@ -257,6 +261,7 @@ class Node:
         """
         self._is_leaving = True
         self.gateway.leave()
+        self._cache.leave()
 
     def stop(self) -> None:
         """Drops a command that has paused, and with it the state. No turn may follow."""
@@ -276,6 +281,8 @@ class Node:
             return now
         due = earliest(self.replica.deadline(), self.gateway.deadline(now))
         due = earliest(due, self._watch.deadline)
+        if self._cache.is_active:
+            due = earliest(due, self._cache.deadline)
         if self._hopeless_at is None or self.gateway.is_idle:
             return due
         return earliest(due, self._hopeless_at)
@@ -314,6 +321,8 @@ class Node:
                 gateway.fit_limits(replica.coming_level)
             if not self._default_limit.is_settled:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
+            if self._cache.is_active:
+                self._cache.advance(now)
             has_reads = has_probe | gateway.advance(
                 clients,
                 now,
@@ -348,10 +357,13 @@ class Node:
         for event in machine.take_events():
             if isinstance(event, WorkMeasured):
                 self.gateway.work_measured(event)
+            elif isinstance(event, KeysRead):
+                self._cache.add_reads(event.key_hashes)
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):
                 self.comparer.set_period(event.settings.compare_period_s)
+                self._cache.configure(event.settings)
             else:
                 assert isinstance(event, ScriptLogged)
                 if line := self._script_log.line_for(event.text, now):

@@ -61,6 +61,8 @@ class Since:
     """`maxmemory` has a default from the nodes' memory, and the limits on replies follow it."""
     CLUSTER_SETTINGS: Final = 7
     """One entry changes any settings of the cluster together."""
+    EVICTION: Final = 7
+    """`maxmemory-policy` can evict keys, and nodes log which keys they have read."""
     REPLY_PARTS: Final = 7
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7

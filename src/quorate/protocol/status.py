@@ -286,6 +286,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         memory_bytes: the memory that its process may use; 0 if unknown.
         data_bytes: the computed memory of its data.
         max_memory: the cluster's `maxmemory`; 0 for no limit.
+        can_evict: whether `maxmemory-policy` would find keys to evict at that limit.
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: its machine's clock, in Unix milliseconds; 0 if unknown.
         obstacle: why it sends its clients to other nodes: `quarantined`, `removed`, or
@@ -356,6 +357,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     data_bytes: int = 0
     max_memory: int = 0
+    can_evict: bool = False
     is_replaying: bool = False
     clock_ms: int = 0
     obstacle: str = ""

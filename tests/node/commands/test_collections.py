@@ -71,9 +71,7 @@ def test_a_node_that_is_behind_shows_the_present_limit(cluster):
     assert behind.replies() == [[b"maxmemory", b"1000000000"]]
 
 
-@pytest.mark.parametrize(
-    "value", ["-1", "1.5gb", "lots", "", "9" * 19, "1mb maxmemory-policy allkeys-lru"]
-)
+@pytest.mark.parametrize("value", ["-1", "1.5gb", "lots", "", "9" * 19, "1mb maxmemory-policy lru"])
 def test_wrong_limits_change_nothing(cluster, value):
     talk = Talk(cluster, cluster.leader)
     assert talk(f"CONFIG SET maxmemory {value}", "CONFIG GET maxmemory") == [

@@ -102,7 +102,7 @@ def test_kill_clients(cluster, client):
         ("CLIENT KILL NONE x", "syntax error"),
         ("CLIENT SETINFO lib-name caf\u00e9", "cannot contain"),
         (
-            "CONFIG GET databases maxmemory-*",
+            "CONFIG GET databases maxmemory-p*",
             [b"databases", b"16", b"maxmemory-policy", b"noeviction"],
         ),
         ("CONFIG SET maxmemory 0 appendonly YES", b"OK"),

@@ -47,6 +47,7 @@ def _seconds(time_ms: int) -> int:
     "readonly fast",
     "How many seconds a key still has; -1 if it does not expire, -2 if it does not exist.",
     level=2,
+    inspects=True,
 )
 def ttl(context: Context, key: bytes) -> Reply:
     return _seconds(_left_ms(context, key))
@@ -57,6 +58,7 @@ def ttl(context: Context, key: bytes) -> Reply:
     "readonly fast",
     "How many milliseconds a key still has; -1 and -2 as for TTL.",
     level=2,
+    inspects=True,
 )
 def pttl(context: Context, key: bytes) -> Reply:
     return _left_ms(context, key)
@@ -67,6 +69,7 @@ def pttl(context: Context, key: bytes) -> Reply:
     "readonly fast",
     "When a key expires, in seconds since 1970; -1 and -2 as for TTL.",
     level=2,
+    inspects=True,
 )
 def expiretime(context: Context, key: bytes) -> Reply:
     return _seconds(_date(context, key))
@@ -77,6 +80,7 @@ def expiretime(context: Context, key: bytes) -> Reply:
     "readonly fast",
     "When a key expires, in milliseconds since 1970; -1 and -2 as for TTL.",
     level=2,
+    inspects=True,
 )
 def pexpiretime(context: Context, key: bytes) -> Reply:
     return _date(context, key)

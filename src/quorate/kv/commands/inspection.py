@@ -5,6 +5,7 @@ Redis with default settings, as programs expect, and not how Quorate stores valu
 """
 
 from functools import partial
+from zlib import crc32
 
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyed import Keyed
@@ -71,12 +72,13 @@ def _encoding(value: Value) -> bytes:
 @INSPECTION.command(
     "OBJECT subcommand [key]",
     "readonly",
-    "`OBJECT ENCODING key` names the encoding that Redis would use. `REFCOUNT` is 1. How often or "
-    "when a key was used is not counted.",
+    "`OBJECT ENCODING key` names the encoding that Redis would use. `REFCOUNT` is 1. `FREQ` is "
+    "from 0 to 15 under an `lfu` policy. When a key was used is not kept.",
     level=3,
     is_raw=True,
     keys="-",
     subcommands=_OBJECT,
+    inspects=True,
 )
 def object_(context: Context, *arguments: bytes) -> Reply:
     if len(arguments) > 2 and context.level < Since.CORRECTED_REPLIES:
@@ -101,11 +103,18 @@ def refcount(context: Context, key: bytes) -> Reply:
 
 
 @_OBJECT.define("IDLETIME <key>", "Return an error: the last use is not kept.", is_listed=False)
-@_OBJECT.define("FREQ <key>", "Return an error: uses are not counted.", is_listed=False)
-def use(context: Context, key: bytes) -> Reply:
+def idletime(context: Context, key: bytes) -> Reply:
     if context.database.get(key) is None:
         return None
     raise CommandError("Quorate does not count when or how often a key is used")
+
+
+@_OBJECT.define("FREQ <key>", "Return how often a key was used of late.", is_listed=False)
+def freq(context: Context, key: bytes) -> Reply:
+    keyspace = context.keyspace
+    if keyspace.settings.eviction_policy.counts_uses and context.database.get(key) is not None:
+        return keyspace.marks.get(crc32(key))
+    return idletime(context, key)
 
 
 _OBJECT.define_help(flags="generic", was_unknown=True)
@@ -119,6 +128,7 @@ _OBJECT.define_help(flags="generic", was_unknown=True)
     level=3,
     keys=lambda arguments: [(key, ANY) for key in arguments[2:3]],
     subcommands=_MEMORY,
+    inspects=True,
 )
 def memory(context: Context, *arguments: bytes) -> Reply:
     return _MEMORY.execute(context, arguments)

@@ -71,6 +71,7 @@ def _each(keys: Sequence[bytes]) -> Iterable[bytes]:
     "readonly fast",
     "How many of the keys exist; one that is named twice counts twice.",
     keys="-",
+    inspects=True,
 )
 def exists(context: Context, *keys: bytes) -> Reply:
     database = context.database
@@ -98,7 +99,7 @@ def unlink(context: Context, *keys: bytes) -> Reply:
 @KEYS.command(
     "TOUCH key [key ...]",
     "readonly fast",
-    "How many of the keys exist, as `EXISTS`.",
+    "How many of the keys exist. Unlike `EXISTS`, it protects them from eviction as a read does.",
     level=2,
     keys="-",
 )
@@ -281,6 +282,7 @@ def _type(context: Context, key: bytes) -> str:
     "The type of a value: string, list, hash, set or zset; none if the key does not exist.",
     level=2,
     keys="-",
+    inspects=True,
 )
 def type_of_key(context: Context, key: bytes) -> Reply:
     return SimpleString(_type(context, key))

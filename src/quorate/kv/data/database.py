@@ -38,7 +38,7 @@ from quorate.kv.data.values import (
 from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
-_TIME_BYTES = 8
+TIME_BYTES: Final = 8
 _DRAWS = 5
 _SAMPLES = 16
 _SEARCHED = 3_000
@@ -56,11 +56,11 @@ MAX_SCANNED_BYTES = 1024 * 1024
 
 def _due(time_ms: int) -> bytes:
     """Returns the beginning of the deadlines at this time. They sort by time, then by key."""
-    return time_ms.to_bytes(_TIME_BYTES)
+    return time_ms.to_bytes(TIME_BYTES)
 
 
 def _first(deadlines: "SortedList[bytes]") -> int:
-    return int.from_bytes(deadlines[0][:_TIME_BYTES]) if deadlines else NEVER
+    return int.from_bytes(deadlines[0][:TIME_BYTES]) if deadlines else NEVER
 
 
 class Database:
@@ -319,7 +319,7 @@ class Database:
         if not expiring:
             return len(self), 0, 0
         samples = self._deadlines[first :: -(-expiring // _SAMPLES)]
-        times_ms = [int.from_bytes(deadline[:_TIME_BYTES]) - now_ms for deadline in samples]
+        times_ms = [int.from_bytes(deadline[:TIME_BYTES]) - now_ms for deadline in samples]
         self._mean_ttl_ms = sum(times_ms) // len(times_ms)
         return len(self), expiring, self._mean_ttl_ms
 
@@ -547,6 +547,11 @@ class Database:
     # ------------------------------------------------------------------ expiry
 
     @property
+    def deadlines(self) -> "SortedList[bytes]":
+        """The keys that expire, each behind its deadline of `TIME_BYTES`; read-only."""
+        return self._deadlines
+
+    @property
     def next_deadline_ms(self) -> int:
         """When the next key or field expires; `NEVER` if none does."""
         return min(_first(self._deadlines), _first(self._field_deadlines))
@@ -555,7 +560,7 @@ class Database:
         """Frees up to `count` fields that have expired. Returns how many it freed."""
         freed, now_ms = 0, self._clock.now_ms
         while freed < count and _first(self._field_deadlines) <= now_ms:
-            key = self._field_deadlines[0][_TIME_BYTES:]
+            key = self._field_deadlines[0][TIME_BYTES:]
             stored = self._values.get(key)
             fields = stored.value if type(stored) is Expiring else stored
             assert isinstance(fields, Hash)
@@ -579,7 +584,7 @@ class Database:
             deadlines = self._deadlines[:due]
             del self._deadlines[:due]
             for deadline in deadlines:
-                key = deadline[_TIME_BYTES:]
+                key = deadline[TIME_BYTES:]
                 if (old := self._values.pop(key)) is not None:
                     self._uncount(key, old)
                     self._events.key_changed(key)

@@ -55,6 +55,12 @@ class SettingsChanged(Change, frozen=True):
     settings: ClusterSettings
 
 
+class KeysRead(Event, frozen=True):
+    """A client has read the keys with these hashes, while `Keyspace.reports_reads` held."""
+
+    key_hashes: list[int]
+
+
 class ScriptLogged(Event, frozen=True):
     """A script has called `redis.log`."""
 

@@ -10,13 +10,15 @@ class KeyCounts:
         hits: the keys that clients' reads have found.
         misses: the keys that clients' reads have not found.
         expired: the expired keys that were freed.
+        evicted: the keys that were evicted.
     """
 
     def __init__(self) -> None:
         self.hits = 0
         self.misses = 0
         self.expired = 0
+        self.evicted = 0
 
     def reset(self) -> None:
         """Sets all counters to 0."""
-        self.hits = self.misses = self.expired = 0
+        self.hits = self.misses = self.expired = self.evicted = 0

@@ -10,13 +10,14 @@ from quorate.kv.data.events import SettingsChanged
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.ledger import Ledger
+from quorate.kv.data.marks import Marks
 from quorate.kv.data.notifier import Notifier
 from quorate.kv.data.publisher import Publisher
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.subscriber_counts import SubscriberCounts
 from quorate.kv.data.values import Changes
-from quorate.kv.errors import CommandError, TooManyMessagesError
+from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -70,6 +71,11 @@ class Keyspace:
         settings: the settings of the cluster; only `configure` changes them.
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
         max_work_ms: a copy of that setting; read-only.
+        evicts: a copy of that property of the settings; read-only.
+        marks: what decides which keys are evicted.
+        tolerated_bytes: not 0 during a write for which keys can be evicted. The data may then have
+            this size, and is not full.
+        refused_bytes: the size that the data would have had when `require_room` last raised.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
         counts: what has happened to keys on this node; no part of the replicated state.
     """
@@ -80,6 +86,9 @@ class Keyspace:
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
         self.counts = KeyCounts()
+        self.evicts = self._marks_reads = False
+        self.marks = Marks(DEFAULT_SETTINGS.eviction_policy, DATABASES)
+        self.tolerated_bytes = self.refused_bytes = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
         self.must_undo = False
@@ -104,6 +113,11 @@ class Keyspace:
     def configure(self, settings: ClusterSettings) -> None:
         """Replaces the settings, and reports them to the node if they differ."""
         if settings != self.settings:
+            policy = settings.eviction_policy
+            if policy is not self.settings.eviction_policy or not settings.evicts:
+                self.marks = Marks(policy, DATABASES)
+            self.evicts = settings.evicts
+            self._marks_reads = settings.evicts and policy.has_marks
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
             self.events.add(SettingsChanged(settings))
@@ -116,21 +130,37 @@ class Keyspace:
     @property
     def is_full(self) -> bool:
         """Whether `max_memory` refuses writes."""
-        return 0 < self.max_memory < self._ledger.size
+        return 0 < self.max_memory < self._ledger.size and not self.tolerated_bytes
+
+    @property
+    def reports_reads(self) -> bool:
+        """Whether reads have to raise marks: the policy has them, and the limit is near."""
+        return self._marks_reads and self._ledger.size * 10 > self.max_memory * 9
+
+    @property
+    def greatest_size(self) -> int:
+        """The size that no write may exceed, if there is a limit: an eighth beyond the limit."""
+        limit = self.max_memory
+        return max(limit + max(_LEAST_MARGIN_BYTES, limit // 8), self.tolerated_bytes)
 
     def has_room_for(self, size: int) -> bool:
-        """Whether the data may grow by this many bytes: up to an eighth beyond `max_memory`.
+        """Whether the data may grow by this many bytes, up to `greatest_size`.
 
         What a recording keeps alive counts too. It may always use the size that the data had when
         it began.
         """
-        limit = self.max_memory
-        if not limit:
+        if not self.max_memory:
             return True
-        most = limit + max(_LEAST_MARGIN_BYTES, limit // 8)
+        most = self.greatest_size
         if self._recordings:
             most = max(most, self._old_size)
         return self._ledger.size + self._journal.kept_bytes + size <= most
+
+    def require_room(self, size: int) -> None:
+        """Raises `NoRoomError` unless the data may grow by this many bytes."""
+        if not self.has_room_for(size):
+            self.refused_bytes = self._ledger.size + self._journal.kept_bytes + size
+            raise NoRoomError
 
     @property
     def max_reply_bytes(self) -> int:

@@ -1,10 +1,41 @@
 """The values of the cluster's settings. `kv.table.settings` defines their names and texts."""
 
+from enum import Enum
 from typing import Final
 
 import msgspec
 
 from quorate.kv.work import DEFAULT_MAX_WORK_MS
+
+
+class EvictionPolicy(Enum):
+    """The values of `maxmemory-policy`, in the order in which Redis lists them."""
+
+    VOLATILE_LRU = "volatile-lru"
+    VOLATILE_LFU = "volatile-lfu"
+    VOLATILE_RANDOM = "volatile-random"
+    VOLATILE_TTL = "volatile-ttl"
+    ALLKEYS_LRU = "allkeys-lru"
+    ALLKEYS_LFU = "allkeys-lfu"
+    ALLKEYS_RANDOM = "allkeys-random"
+    NO_EVICTION = "noeviction"
+
+    def __str__(self) -> str:
+        return self.value
+
+    @property
+    def is_volatile(self) -> bool:
+        """Whether it evicts only keys that have a deadline."""
+        return self.value.startswith("volatile")
+
+    @property
+    def has_marks(self) -> bool:
+        """Whether uses of a key protect the key."""
+        return self.value.endswith(("lru", "lfu"))
+
+    @property
+    def counts_uses(self) -> bool:
+        return self.value.endswith("lfu")
 
 
 class ClusterSettings(
@@ -19,6 +50,7 @@ class ClusterSettings(
         is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, even to 0.
         is_max_memory_proposed: whether it is a default that a leader has proposed.
         is_max_memory_fitted: whether the last such default came from the memory of the voters.
+        eviction_policy: which keys make room at `max_memory`.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
     """
@@ -27,8 +59,25 @@ class ClusterSettings(
     is_max_memory_chosen: bool = False
     is_max_memory_proposed: bool = False
     is_max_memory_fitted: bool = False
+    eviction_policy: EvictionPolicy = EvictionPolicy.NO_EVICTION
     max_work_ms: int = DEFAULT_MAX_WORK_MS
     compare_period_s: int = 3600
+
+    # These only tune Redis. They are kept for programs that set them and read them back.
+    maxmemory_samples: int = 5
+    maxmemory_eviction_tenacity: int = 10
+    lfu_log_factor: int = 10
+    lfu_decay_time: int = 1
+    lazyfree_lazy_eviction: bool = False
+    lazyfree_lazy_expire: bool = False
+    lazyfree_lazy_server_del: bool = False
+    lazyfree_lazy_user_del: bool = False
+    lazyfree_lazy_user_flush: bool = False
+
+    @property
+    def evicts(self) -> bool:
+        """Whether there is a limit at which keys are evicted."""
+        return self.max_memory > 0 and self.eviction_policy is not EvictionPolicy.NO_EVICTION
 
 
 DEFAULT_SETTINGS: Final = ClusterSettings()

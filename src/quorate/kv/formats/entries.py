@@ -159,6 +159,27 @@ class ProposeMaxMemory(
 
 SettingsChange = SetMaxMemory | ChangeSettings | ProposeMaxMemory
 
+MAX_MARKED_READS = 10_000
+
+
+class MarkReads(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=16):
+    """The hashes of keys that a node has read, from level 7 on. It needs no permission."""
+
+    key_hashes: Annotated[
+        list[Annotated[int, msgspec.Meta(ge=0, lt=2**32)]],
+        msgspec.Meta(max_length=MAX_MARKED_READS),
+    ]
+
+
+class Shrink(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17):
+    """Evicts some keys if the data is above `maxmemory`, from level 7 on. It needs no permission.
+
+    The reply is 1 if another one would evict more, else 0.
+    """
+
+
+Upkeep = MarkReads | Shrink
+
 
 class Failure(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
@@ -287,6 +308,11 @@ def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object
     if len(items) > _FEW_ITEMS:
         pause_point()
     return [_pack(each, cuts_arrays=cuts_arrays) for each in items]
+
+
+def is_failure(reply: bytes) -> bool:
+    """Whether an encoded reply is a `Failure`."""
+    return reply.startswith(b"\x93\x01")  # an array of three, and the tag
 
 
 def decode_reply(data: bytes) -> Reply:

@@ -14,6 +14,7 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.list_value import List
+from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.packing import unpack
 from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.set_value import Set
@@ -54,6 +55,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         max_memory: in a section of its own, if there is a limit.
         script: a script or a library, each in a section of its own.
         settings: the other settings, in a section of their own, if they differ from the defaults.
+        marks: a part of the marks, each in a section of its own behind the settings.
     """
 
     max_value_bytes: int
@@ -65,6 +67,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     max_memory: int = 0
     script: SavedScript | Library | None = None
     settings: ClusterSettings | None = None
+    marks: MarksPart | None = None
 
 
 _NO_CHANGES = Changes()
@@ -88,6 +91,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
     max_memory = keyspace.max_memory
     settings = _changed_settings(keyspace)
+    marks = keyspace.marks.saved()
     scripts = keyspace.scripts.saved()
 
     def sections() -> Iterator[bytes]:
@@ -97,6 +101,8 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
             yield _encoder.encode((*head, 0, [], None, None, max_memory))
         if settings is not None:
             yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
+        for part in marks:
+            yield _encoder.encode(Section(*head, 0, [], marks=part))
         for script in scripts:
             yield _encoder.encode((*head, 0, [], None, None, 0, script))
         for database, walk, changes in walks:
@@ -186,6 +192,11 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         keyspace.configure(replace(keyspace.settings, max_memory=contents.max_memory))
     if contents.settings is not None:
         keyspace.configure(replace(contents.settings, max_memory=keyspace.max_memory))
+    if contents.marks is not None:
+        try:
+            keyspace.marks.restore(contents.marks)
+        except ValueError as error:
+            raise MalformedError(f"not a part of the marks: {error}") from error
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.changes is not None:
@@ -213,6 +224,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
     if (settings := _changed_settings(keyspace)) is not None:
         checksum.update(_encoder.encode(settings))
+    for part in keyspace.marks.saved():
+        checksum.update(_encoder.encode(part))
     for script in keyspace.scripts.saved():
         checksum.update(_encoder.encode(script))
     for number, database in enumerate(keyspace.databases):

@@ -8,7 +8,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import CommandError, NoRoomError
+from quorate.kv.errors import CommandError
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
@@ -60,6 +60,7 @@ class Context:
         max_reply_bytes: a reply must not be larger.
         level: the feature level in force.
         steps: how much work the command, or its transaction, has done.
+        marks_uses: whether commands raise the marks of their keys, which only entries may do.
         is_scripted: whether a script has called the command.
         check_permission: for scripts, `User.check` of the sender; None if it may do everything.
     """
@@ -73,6 +74,7 @@ class Context:
         "is_scripted",
         "keyspace",
         "level",
+        "marks_uses",
         "max_reply_bytes",
         "options",
         "position",
@@ -92,6 +94,7 @@ class Context:
         self.steps = 0
         self._steps_per_pause = steps_per_pause
         self._steps_to_pause = steps_per_pause
+        self.marks_uses = False
         self.is_scripted = False
         self.check_permission: Callable[..., None] | None = None
 
@@ -146,8 +149,8 @@ class Context:
         Old levels look at `maxmemory` only before a command.
         """
         if size > 0:
-            if self.level >= Since.MEMORY_MARGIN and not self.keyspace.has_room_for(size):
-                raise NoRoomError
+            if self.level >= Since.MEMORY_MARGIN:
+                self.keyspace.require_room(size)
             self.keyspace.free_excess(size)
 
     def check_memory(self, *, may_add_data: bool) -> None:
@@ -159,8 +162,8 @@ class Context:
         """
         keyspace = self.keyspace
         more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
-        if self.level >= Since.MEMORY_MARGIN and not keyspace.has_room_for(-more_room):
-            raise NoRoomError
+        if self.level >= Since.MEMORY_MARGIN:
+            keyspace.require_room(-more_room)
         keyspace.check_held_messages()
         keyspace.free_excess()
 

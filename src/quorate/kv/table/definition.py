@@ -18,7 +18,7 @@ Commands about a connection or a node are defined in the same way; see `node.com
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any
+from typing import Any, Final
 from zlib import crc32
 
 from quorate.kv.data.events import WorkMeasured
@@ -30,6 +30,9 @@ from quorate.kv.table.syntax import Syntax
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
+
+_USE_STEPS: Final = 8
+_USES_PER_PAUSE: Final = 128
 
 Run = Callable[..., Reply]
 """Takes a `Context` and the arguments."""
@@ -160,6 +163,7 @@ class Command(Definition):
     Args:
         keys: by default `r` for a read and `w` for a write.
         cost_keys: finds the cost keys of a scripting command, which costs what its script costs.
+        inspects: whether it only looks at its keys, which eviction does not count as a use.
 
     Attributes:
         run: executes it.
@@ -186,6 +190,7 @@ class Command(Definition):
         is_slow: bool,
         returns: Returns,
         cost_keys: FindCostKeys | None,
+        inspects: bool,
     ) -> None:
         is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
         keys = keys or ("w" if is_write else "r")
@@ -204,6 +209,7 @@ class Command(Definition):
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
         self.is_cheap = has_short_reply and not self.may_take_long
         self._find_cost_keys = cost_keys
+        self._uses_keys = not (inspects or self.is_scripting)  # a script's calls use its keys
 
     def cost_keys(self, arguments: list[bytes]) -> tuple[int, ...]:
         """Returns the key by which a node estimates the work of a call, if it may take long."""
@@ -232,11 +238,28 @@ class Command(Definition):
         """
         if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
-            return self.run(context, *arguments[1:])
-        values, context.options = self.syntax.parse(arguments)
-        if len(arguments) > PART_ITEMS:
-            pause_point()
-        return self.run(context, *values)
+            reply = self.run(context, *arguments[1:])
+        else:
+            values, context.options = self.syntax.parse(arguments)
+            if len(arguments) > PART_ITEMS:
+                pause_point()
+            reply = self.run(context, *values)
+        if context.marks_uses:
+            for key_hash in self.used_hashes(context, arguments):
+                context.keyspace.marks.note_use(key_hash)
+        return reply
+
+    def used_hashes(self, context: Context, arguments: list[bytes]) -> list[int]:
+        """Returns the hashes of the existing keys that a call has used; counts that work."""
+        hashes: list[int] = []
+        if self._uses_keys:
+            for number, (key, _) in enumerate(self.used_keys(arguments), 1):
+                context.steps += _USE_STEPS
+                if context.database.size_of(key) is not None:
+                    hashes.append(crc32(key))
+                if number % _USES_PER_PAUSE == 0:
+                    pause_point()
+        return hashes
 
     def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:
         """Does what `execute` does, and notes the work for the node's estimates."""
@@ -279,6 +302,7 @@ class Family:
         is_slow: bool = False,
         returns: Returns = Returns.OTHER,
         cost_keys: FindCostKeys | None = None,
+        inspects: bool = False,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
@@ -299,6 +323,7 @@ class Family:
                 is_slow=is_slow,
                 returns=returns,
                 cost_keys=cost_keys,
+                inspects=inspects,
             )
             self.commands[command.name.upper().encode()] = command
             return run

@@ -12,13 +12,14 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from quorate.kv.data.settings import ClusterSettings
+from quorate.kv.data.settings import ClusterSettings, EvictionPolicy
 from quorate.kv.errors import CommandError
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since
 
 _GREATEST_COMPARE_PERIOD_S: Final = 366 * 86_400
+_GREATEST_INT: Final = 2**31 - 1
 _UNITS: Final = {
     b"": 1,
     b"b": 1,
@@ -66,6 +67,30 @@ def _parse_size(text: bytes) -> int:
     return size
 
 
+def _parse_policy(text: bytes) -> EvictionPolicy:
+    for policy in EvictionPolicy:
+        if text.lower() == policy.value.encode():
+            return policy
+    names = ", ".join(policy.value for policy in EvictionPolicy)
+    raise CommandError(f"argument(s) must be one of the following: {names}")
+
+
+def _parse_switch(text: bytes) -> bool:
+    if text.lower() not in {b"yes", b"no"}:
+        raise CommandError("argument must be 'yes' or 'no'")
+    return text.lower() == b"yes"
+
+
+def _unused_number(attribute: str, least: int, most: int) -> ClusterSetting:
+    return ClusterSetting(attribute, Since.EVICTION, partial(parse_between, least, most))
+
+
+def _unused_switch(attribute: str) -> ClusterSetting:
+    return ClusterSetting(
+        attribute, Since.EVICTION, _parse_switch, lambda on: "yes" if on else "no"
+    )
+
+
 CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
     "compare-period-s": ClusterSetting(
         "compare_period_s", Since.COMPARISON, partial(parse_between, 0, _GREATEST_COMPARE_PERIOD_S)
@@ -76,6 +101,18 @@ CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
         partial(parse_between, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS),
     ),
     "maxmemory": ClusterSetting("max_memory", Since.MAX_MEMORY, _parse_size, is_shown_earlier=True),
+    "maxmemory-policy": ClusterSetting(
+        "eviction_policy", Since.EVICTION, _parse_policy, is_shown_earlier=True
+    ),
+    "maxmemory-samples": _unused_number("maxmemory_samples", 1, _GREATEST_INT),
+    "maxmemory-eviction-tenacity": _unused_number("maxmemory_eviction_tenacity", 0, 100),
+    "lfu-log-factor": _unused_number("lfu_log_factor", 0, _GREATEST_INT),
+    "lfu-decay-time": _unused_number("lfu_decay_time", 0, _GREATEST_INT),
+    "lazyfree-lazy-eviction": _unused_switch("lazyfree_lazy_eviction"),
+    "lazyfree-lazy-expire": _unused_switch("lazyfree_lazy_expire"),
+    "lazyfree-lazy-server-del": _unused_switch("lazyfree_lazy_server_del"),
+    "lazyfree-lazy-user-del": _unused_switch("lazyfree_lazy_user_del"),
+    "lazyfree-lazy-user-flush": _unused_switch("lazyfree_lazy_user_flush"),
 }
 
 

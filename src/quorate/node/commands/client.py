@@ -146,12 +146,22 @@ def setname(context: NodeContext, name: bytes) -> Reply:
     return OK
 
 
-@_CLIENT.define("NO-TOUCH (ON|OFF)", "Do nothing: uses of keys are not counted.", is_listed=False)
+@_CLIENT.define("NO-TOUCH (ON|OFF)", "Let reads of this connection not protect keys from eviction.")
+def no_touch(context: NodeContext, mode: bytes) -> Reply:
+    context.state.touches = not _parse_switch(mode)
+    return OK
+
+
 @_CLIENT.define("NO-EVICT (ON|OFF)", "Do nothing.", flags=_ADMIN, is_listed=False)
-def ignored_switch(_: NodeContext, mode: bytes) -> Reply:
+def no_evict(_: NodeContext, mode: bytes) -> Reply:
+    _parse_switch(mode)
+    return OK
+
+
+def _parse_switch(mode: bytes) -> bool:
     if mode.upper() not in {b"ON", b"OFF"}:
         raise CommandError("syntax error")
-    return OK
+    return mode.upper() == b"ON"
 
 
 @_CLIENT.define("UNPAUSE", "Do nothing: clients are never paused.", flags=_ADMIN, is_listed=False)

@@ -139,7 +139,6 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "latency-tracking": "yes",
         "latency-tracking-info-percentiles": "50 99 99.9",
         "maxclients": str(limits.max_connections),
-        "maxmemory-policy": "noeviction",
         "notify-keyspace-events": "",
         "port": str(info.client_port),
         "proto-max-bulk-len": str(longest),

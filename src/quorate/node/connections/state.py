@@ -55,6 +55,7 @@ class ConnectionState:
         is_monitor: whether the client has sent `MONITOR`.
         is_subscribed: whether it has a confirmed subscription.
         subscriptions: how many it has, by kind of topic; None until it subscribes.
+        touches: whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`.
     """
 
     def __init__(self) -> None:
@@ -71,6 +72,7 @@ class ConnectionState:
         self.is_monitor = False
         self.is_subscribed = False
         self.subscriptions: dict[bytes, int] | None = None
+        self.touches = True
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""

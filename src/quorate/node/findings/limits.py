@@ -40,12 +40,14 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
 @LIMITS.finding(
     "near-maxmemory",
     "warning",
-    cause="the data takes more than 90 % of `maxmemory`; above it, writes are refused",
+    cause="the data takes more than 90 % of `maxmemory`, and no key can be evicted; above it, "
+    "writes are refused",
     action="remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if "
     "every node has the memory",
 )
 def _near_maxmemory(status: NodeStatus) -> Iterator[Occurrence]:
-    if status.data_bytes > status.max_memory * _NEARLY_FULL > 0 and not status.is_replaying:
+    is_near = status.data_bytes > status.max_memory * _NEARLY_FULL > 0
+    if is_near and not (status.can_evict or status.is_replaying):
         percent = 100 * status.data_bytes // status.max_memory
         yield Occurrence(f"the data takes {percent} % of maxmemory")
 

@@ -71,7 +71,7 @@ def _memory(node: Sources) -> Fields:
         "number_of_functions": scripts.functions,
         "number_of_libraries": scripts.libraries,
         **_size("maxmemory", node.view.max_memory),
-        "maxmemory_policy": "noeviction",
+        "maxmemory_policy": node.figures.settings.eviction_policy.value,
         "mem_clients_slaves": 0,
         "mem_clients_normal": node.client_memory.total_bytes,
         "mem_cluster_links": 0,

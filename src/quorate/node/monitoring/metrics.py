@@ -331,6 +331,12 @@ METRICS = (
         lambda node: node.meter.keys.expired,
         info="stats.expired_keys",
     ),
+    Metric(
+        "quorate_evicted_keys_total",
+        "Keys that were evicted at maxmemory. Every node evicts the same keys.",
+        lambda node: node.meter.keys.evicted,
+        info="stats.evicted_keys",
+    ),
     # ------------------------------------------------------------------ the node
     Metric(
         "quorate_node_info{node,cluster_id,version,build}",

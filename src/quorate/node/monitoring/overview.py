@@ -310,6 +310,7 @@ class Overview:
             memory_bytes=info.memory_bytes,
             data_bytes=figures.data_bytes,
             max_memory=figures.settings.max_memory,
+            can_evict=figures.can_evict,
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),

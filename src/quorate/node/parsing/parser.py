@@ -133,7 +133,9 @@ class Parser:
         if size > self._shortest_limit:
             self.check_sizes(command, arguments)
         if not command.is_write:
-            query = Query(command, arguments, database, self._max_reply_bytes, state.user)
+            query = Query(
+                command, arguments, database, self._max_reply_bytes, state.user, state.touches
+            )
             return Read(
                 query, may_take_long=command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
             )
@@ -148,7 +150,14 @@ class Parser:
 
     def read(self, command: Command, arguments: Arguments, state: ConnectionState) -> Read:
         """Returns the read for a call that has been validated."""
-        query = Query(command, arguments, self.database(state), self._max_reply_bytes, state.user)
+        query = Query(
+            command,
+            arguments,
+            self.database(state),
+            self._max_reply_bytes,
+            state.user,
+            state.touches,
+        )
         return Read(query, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
 
     def database(self, state: ConnectionState) -> int:

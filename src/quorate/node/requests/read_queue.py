@@ -116,7 +116,12 @@ class ReadQueue:
         query: object = read.query  # an embedded machine has queries of its own
         if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
             limited = Query(
-                query.command, query.arguments, query.database, QUICK_REPLY_BYTES, query.user
+                query.command,
+                query.arguments,
+                query.database,
+                QUICK_REPLY_BYTES,
+                query.user,
+                query.touches,
             )
             result = self._replica.query(limited)
             if type(result) is ErrorReply and result.text.startswith("reply exceeds"):

@@ -1,0 +1,1 @@
+"""Evicts keys at `maxmemory`. Only replicated state decides, so all nodes evict the same keys."""

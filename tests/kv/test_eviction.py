@@ -1,0 +1,281 @@
+"""Which keys the policies evict, when, and that all nodes decide alike."""
+
+from zlib import crc32
+
+import pytest
+from tests.kv.server import Server
+from tests.support.slice_timers import run_in_slices
+
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events import KeyChanged, KeysRead
+from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.marks import LEAST_PLACES
+from quorate.kv.data.settings import EvictionPolicy
+from quorate.kv.eviction.evictor import SHRINK_STEPS, WRITE_STEPS
+from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.entries import MarkReads, Shrink
+from quorate.kv.query import Query
+from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
+
+KIB, MIB = 1024, 1024 * 1024
+LIMIT = 100 * KIB
+VALUE = b"v" * 800
+"""About 100 keys with this value fit into `LIMIT`."""
+POLICIES = [str(policy) for policy in EvictionPolicy if policy is not EvictionPolicy.NO_EVICTION]
+VOLATILE = [policy for policy in POLICIES if policy.startswith("volatile")]
+
+
+def cache(policy, limit=LIMIT):
+    server = Server(max_value_bytes=64 * MIB)
+    assert server.configure("maxmemory", limit, "maxmemory-policy", policy) == OK
+    return server
+
+
+def figures(server):
+    return server.machine.figures(is_entry_open=False)
+
+
+def fill(server, prefix, count, *options, value=VALUE, database=0):
+    """Writes keys, and returns their names."""
+    keys = [f"{prefix}{number}" for number in range(count)]
+    for key in keys:
+        assert server.write("SET", key, value, *options, database=database) == OK
+    return keys
+
+
+def contents(server):
+    hashed = KeyspaceHash()
+    for section in server.machine.snapshot():
+        list(hashed.add(section))
+    return hashed.digest()
+
+
+def reported(server, *words, touches=True):
+    """Returns the hashes that a client's read reports to the node."""
+    server.machine.take_events()
+    arguments = [word.encode() for word in words]
+    server.machine.query(Query(COMMANDS[arguments[0]], arguments, user="", touches=touches))
+    events = server.machine.take_events()
+    return [each for event in events if isinstance(event, KeysRead) for each in event.key_hashes]
+
+
+# ---------------------------------------------------------------------- victims
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+def test_writes_succeed_at_the_cost_of_other_keys_in_all_databases(policy):
+    server = cache(policy)
+    server.machine.count_keys(counts := KeyCounts())
+    locks = fill(server, "quorate:lock:", 10, "EX", 10)
+    fill(server, "a", 60, "EX", 100, database=15)
+    fill(server, "b", 200, "EX", 200)
+    assert 0.95 * LIMIT < figures(server).data_bytes < LIMIT + 2 * len(VALUE)
+    assert server.read("EXISTS", *locks) == len(locks)
+    assert server.read("DBSIZE", database=15) < 30
+    kept = sum(keys for keys, _, _ in figures(server).databases)
+    assert counts.evicted == 270 - kept
+
+
+@pytest.mark.parametrize("policy", POLICIES)
+def test_restored_machine_evicts_the_same_keys(policy):
+    server = cache(policy, 60 * KIB)
+    fill(server, "a", 350, "EX", 100, value=b"v")
+    fill(server, "b", 40, "EX", 100, value=b"v", database=3)
+    sections = server.machine.snapshot()
+    digest, index = server.machine.digest(), server.index
+    fill(server, "c", 60, "EX", 100, value=b"v")  # while the snapshot is taken
+    restored = server.restored(sections)
+    assert restored.machine.digest() == digest
+    restored.index = index
+    fill(restored, "c", 60, "EX", 100, value=b"v")
+    assert restored.machine.digest() == server.machine.digest()
+    assert contents(restored) == contents(server)
+
+
+def test_marks_are_compared_and_go_with_their_policy():
+    server, other = cache("allkeys-lru"), cache("allkeys-lru")
+    for each, key_hash in ((server, 1), (other, 2**31)):
+        fill(each, "k", 105)
+        each.apply(MarkReads([key_hash]))
+    assert server.machine.digest() != other.machine.digest()
+    assert contents(server) != contents(other)
+    server.configure("maxmemory-policy", "noeviction")
+    server.write("FLUSHALL")
+    assert sum(map(len, server.machine.snapshot())) < LEAST_PLACES
+
+
+@pytest.mark.parametrize("policy", [policy for policy in POLICIES if policy[-3:] in {"lru", "lfu"}])
+@pytest.mark.parametrize("use", ["read", "script", "write"])
+def test_keys_in_use_stay(policy, use):
+    server = cache(policy)
+    fill(server, "old", 110, "EX", 100)
+    hot = fill(server, "hot", 5, "EX", 100)
+    for round_ in range(25):
+        if use == "read":
+            server.apply(MarkReads([crc32(key.encode()) for key in hot]))
+        elif use == "script":
+            server.write("EVAL", "for i = 0, 4 do redis.call('GET', 'hot' .. i) end", 0)
+        else:
+            server.transact(*[("SET", key, VALUE, "KEEPTTL") for key in hot])
+        fill(server, f"new{round_}:", 8, "EX", 100)
+    assert server.read("EXISTS", *hot) == len(hot)
+    assert server.read("TTL", hot[0]) == 100
+
+
+def test_lfu_prefers_a_frequent_key_to_a_recent_one():
+    server = cache("allkeys-lfu")
+    fill(server, "old", 120)
+    for _ in range(20):
+        server.write("SET", "frequent", VALUE)
+    assert server.read("OBJECT", "FREQ", "frequent") == 15
+    recent = fill(server, "recent", 400)
+    assert server.read("EXISTS", "frequent") == 1
+    assert server.read("EXISTS", *recent[:100]) == 0
+
+
+def test_ttl_takes_the_nearest_deadline_of_all_databases():
+    server = cache("volatile-ttl")
+    for number in range(150):
+        server.write("SET", number, VALUE, "EX", 1000 + number * 7 % 150, database=number % 2)
+    server.write("SET", "last", VALUE * 30)
+    server.apply(Shrink())
+    left = sorted(server.read("TTL", number, database=number % 2) for number in range(150))
+    kept = [ttl for ttl in left if ttl > 0]
+    assert kept == list(range(1150 - len(kept), 1150))
+
+
+@pytest.mark.parametrize("policy", VOLATILE)
+def test_volatile_policy_finds_few_deadlines_at_once_and_then_refuses(policy):
+    server = cache(policy, 0)
+    server.write("MSET", *[word for number in range(3000) for word in (number, "v")])
+    fill(server, "quorate:", 70, "EX", 10, value=b"v")
+    fill(server, "volatile", 1, "EX", 100)
+    server.configure("maxmemory", figures(server).data_bytes - 1)
+    assert server.write("SET", "a", VALUE * 2) == OK
+    assert server.machine.entry_steps < 1000
+    assert server.write("SET", "b", "v").code == "OOM"
+    assert server.apply(Shrink()) == 0
+    assert server.read("DBSIZE") == 3071
+    assert server.write("DEL", "a") == 1
+
+
+def test_expired_keys_are_freed_before_any_is_evicted():
+    server = cache("allkeys-lru", 0)
+    fill(server, "brief", 40, "PX", 1)
+    kept = fill(server, "kept", 40)
+    server.configure("maxmemory", figures(server).data_bytes // 2)
+    server.now_ms += 1  # the next entry frees 20 keys
+    assert server.apply(Shrink()) == 0
+    assert server.read("EXISTS", *kept) == len(kept)
+
+
+def test_eviction_is_a_change_of_the_key():
+    server = cache("volatile-ttl")
+    interest = KeyInterest()
+    interest.add(b"victim")
+    server.write("SET", "victim", VALUE * 200, "EX", 1)
+    server.machine.listen()
+    server.machine.report_keys(interest)
+    assert server.transact(("SET", "a", 1), watched=[(0, b"victim", server.index, False)]) == (
+        NULL_ARRAY
+    )
+    assert KeyChanged(b"victim") in server.machine.take_events()
+
+
+# ---------------------------------------------------------------------- room
+
+MANY = [("SET", f"large{number}", bytes(100 * KIB)) for number in range(30)]
+LOOP = "for i = 1, ARGV[1] do redis.pcall('SETRANGE', 'large' .. i, 102400, 'x') end return 'OK'"
+
+
+@pytest.fixture
+def full():
+    server = cache("allkeys-lru", 8 * MIB)
+    fill(server, "old", 90, value=bytes(100 * KIB))
+    return server
+
+
+def test_writes_larger_than_the_margin_get_room(full):
+    assert full.write("SET", "huge", bytes(5 * MIB)) == OK
+    assert full.write("SETRANGE", "padded", 3 * MIB, "x") == 3 * MIB + 1
+    assert figures(full).data_bytes <= 9 * MIB
+
+
+def test_transaction_and_script_that_outgrow_the_margin_take_effect_once(full):
+    assert full.transact(("INCR", "n"), *MANY) == [1] + [OK] * len(MANY)
+    assert full.read("EXISTS", *[key for _, key, _ in MANY]) == len(MANY)
+    full.write("DEL", *[key for _, key, _ in MANY])
+    fill(full, "again", 40, value=bytes(100 * KIB))
+    assert full.write("EVAL", "redis.call('INCR', 'runs') " + LOOP, 0, 30) == b"OK"
+    assert full.read("GET", "runs") == b"1"
+
+
+def test_write_that_can_never_fit_evicts_nothing(full):
+    full.apply(Shrink())
+    keys = full.read("DBSIZE")
+    assert full.write("SET", "huge", bytes(10 * MIB)).code == "OOM"
+    assert full.read("DBSIZE") == keys
+
+
+def test_script_that_never_ends_leaves_much_of_the_cache(full):
+    assert full.write("EVAL", LOOP, 0, 10**9).code == "OOM"
+    assert figures(full).data_bytes > 3 * MIB
+
+
+def test_no_key_is_evicted_in_the_middle_of_a_transaction():
+    server = cache("allkeys-random")
+    keys = fill(server, "k", 90)
+    script = ("EVAL", "return redis.call('SET', 'b', 1)", 0)
+    replies = server.transact(("SET", "a", VALUE * 100), script, ("EXISTS", *keys))
+    assert replies == [OK, OK, len(keys)]
+
+
+def test_lowered_limit_is_reached_in_bounded_steps_while_writes_succeed():
+    server = cache("allkeys-lru", 0)
+    server.write("MSET", *[word for number in range(12_000) for word in (number, "v")])
+    server.configure("maxmemory", 10 * KIB)
+    size = figures(server).data_bytes
+    assert server.write("SET", "k", VALUE) == OK
+    assert server.machine.entry_steps < 1.2 * WRITE_STEPS
+    assert size - 40 * KIB < figures(server).data_bytes < size
+    entries = 1
+    while run_in_slices(lambda: server.apply(Shrink()))[0]:
+        assert server.machine.entry_steps < 1.1 * SHRINK_STEPS
+        entries += 1
+    assert entries > 3
+    assert 9 * KIB < figures(server).data_bytes <= 10 * KIB
+
+
+# ---------------------------------------------------------------------- reads
+
+
+def test_reads_are_reported_only_near_the_limit_and_only_for_marks():
+    server = cache("allkeys-lru")
+    server.machine.listen()
+    fill(server, "k", 50)
+    assert not reported(server, "GET", "k0")
+    fill(server, "k", 105)
+    digest = server.machine.digest()
+    assert reported(server, "MGET", "k0", "missing", "k1") == [crc32(b"k0"), crc32(b"k1")]
+    assert server.machine.digest() == digest
+    assert not any(reported(server, name, "k0") for name in ("EXISTS", "TYPE", "TTL"))
+    assert not reported(server, "GET", "k0", touches=False)
+    assert reported(server, "TOUCH", "k0", touches=False)
+    server.configure("maxmemory-policy", "allkeys-random")
+    assert not reported(server, "GET", "k0")
+
+
+@pytest.mark.parametrize(
+    ("level", "entry"), [(6, Shrink()), (6, MarkReads([1])), (7, MarkReads([2**32]))]
+)
+def test_impossible_upkeep(level, entry):
+    assert Server(level).apply(entry) == ErrorReply("ERR", "malformed command")
+
+
+def test_late_upkeep_changes_nothing_without_a_policy():
+    server = cache("noeviction", 1)
+    server.write("SET", "k", "v")
+    digest = server.machine.digest()
+    assert (server.apply(Shrink()), server.apply(MarkReads([1]))) == (0, OK)
+    assert server.machine.digest() == digest
