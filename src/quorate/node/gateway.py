@@ -19,9 +19,9 @@ from quorate.node.backups import Backups
 from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.commands.context import NodeParts
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.eviction import stalled_connections
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Request
+from quorate.node.connections.stalled import stalled_connections
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
