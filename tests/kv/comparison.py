@@ -24,6 +24,7 @@ _CONTENTS = {
     b"hash": ("HGETALL",),
     b"set": ("SMEMBERS",),
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
+    b"stream": ("XRANGE", "-", "+"),
 }
 _UNORDERED = {b"HGETALL": 2, b"HKEYS": 1, b"HVALS": 1, b"KEYS": 1} | dict.fromkeys(
     (b"SDIFF", b"SINTER", b"SMEMBERS", b"SUNION"), 1
@@ -59,7 +60,7 @@ def _encoded(words):
     return [word if isinstance(word, bytes) else str(word).encode() for word in words]
 
 
-def _ordered(name, reply):
+def ordered(name, reply):
     kind, items = reply
     if name not in _UNORDERED or not isinstance(items, list):
         return reply
@@ -67,9 +68,13 @@ def _ordered(name, reply):
 
 
 class Comparison:
-    """An empty state machine beside an empty Redis."""
+    """An empty state machine beside an empty Redis.
 
-    def __init__(self, redis, protocol):
+    `comparable` takes the name of a command and its reply, and returns what has to be equal.
+    """
+
+    def __init__(self, redis, protocol, comparable=ordered):
+        self._comparable = comparable
         self.server, self._redis, self._protocol = Server(), redis, protocol
         redis.execute_with(read_typed, "RESET")
         redis.execute_with(read_typed, "HELLO", protocol)
@@ -89,7 +94,7 @@ class Comparison:
         except CommandError as error:
             reply = ErrorReply(error.code, error.text)
         theirs = self._redis.execute_with(read_typed, *words)
-        return _ordered(words[0], self._typed(reply)), _ordered(words[0], theirs)
+        return self._comparable(words[0], self._typed(reply)), self._comparable(words[0], theirs)
 
     def check(self, *words):
         """Executes a command on both; returns the reply, which has to be the same."""
@@ -105,7 +110,7 @@ class Comparison:
         _, theirs = self._redis.execute_with(read_typed, "EXEC")
         _, ours = self._typed(self.server.transact(*calls))
         for words, one, other in zip(calls, ours, theirs, strict=True):
-            assert _ordered(words[0], one) == _ordered(words[0], other), (words, one, other)
+            assert self._comparable(words[0], one) == self._comparable(words[0], other), words
 
     def check_data(self):
         """Compares all keys; and a server that is restored from a snapshot has to be equal."""

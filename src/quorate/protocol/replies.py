@@ -46,10 +46,12 @@ class Shape(enum.IntEnum):
     """Keys and values alternate."""
     PAIRS = 7
     """An array of arrays of two."""
+    PAIRED_MAP = 9
+    """A map. Unlike the others it is not flat in RESP2, but an array of arrays of two."""
 
 
 class Shaped(msgspec.Struct, frozen=True, gc=False):
-    """A reply that is a flat array in RESP2."""
+    """A reply whose form differs between RESP2 and RESP3, with its items in one flat array."""
 
     shape: Shape
     items: "Sequence[Reply]"

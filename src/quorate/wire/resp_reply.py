@@ -113,11 +113,11 @@ def _encode_double(text: bytes, version: RespVersion) -> bytes:
 
 def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion) -> bytes:
     count = len(replies)
-    if version == 2:
+    if version == 2 and shape is not Shape.PAIRED_MAP:
         return _encode_items(b"*%d\r\n" % count, replies, version)
     if shape is Shape.SET:
         return _encode_items(b"~%d\r\n" % count, replies, version)
-    if shape is Shape.MAP:
+    if version == 3 and shape is not Shape.PAIRS:
         return _encode_items(b"%%%d\r\n" % (count // 2), replies, version)
     return _encode_items(b"*%d\r\n" % (count // 2), replies, version, are_pairs=True)
 

@@ -16,6 +16,11 @@ from quorate.kv.commands.sorted_sets.algebra import SORTED_ALGEBRA
 from quorate.kv.commands.sorted_sets.basic import SORTED_SETS
 from quorate.kv.commands.sorted_sets.ranges import SORTED_RANGES
 from quorate.kv.commands.sorted_sets.removal import SORTED_REMOVAL
+from quorate.kv.commands.streams.entries import STREAM_ENTRIES
+from quorate.kv.commands.streams.groups import STREAM_GROUPS
+from quorate.kv.commands.streams.info import STREAM_INFO
+from quorate.kv.commands.streams.pending import STREAM_PENDING
+from quorate.kv.commands.streams.reading import STREAM_READING
 from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.commands.strings.bitfields import BITFIELDS
 from quorate.kv.commands.strings.bits import BITS
@@ -40,6 +45,11 @@ DATA_FAMILIES = (
     SORTED_ALGEBRA,
     SORTED_RANGES,
     SORTED_REMOVAL,
+    STREAM_ENTRIES,
+    STREAM_READING,
+    STREAM_GROUPS,
+    STREAM_PENDING,
+    STREAM_INFO,
     GEO,
     GEO_SEARCHES,
     HYPERLOGLOGS,

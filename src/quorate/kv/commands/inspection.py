@@ -12,6 +12,7 @@ from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.list_value import List
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.streams.stream import Stream
 from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels.memory_usage import sampled_memory
@@ -53,6 +54,8 @@ def _encoding(value: Value) -> bytes:
     if isinstance(value, List):
         is_small = value.content_bytes + _LISTED_BYTES * len(value) <= _MAX_LISTPACK_BYTES
         return b"listpack" if is_small else b"quicklist"
+    if isinstance(value, Stream):
+        return b"stream"
     assert isinstance(value, Keyed)
     large = b"skiplist" if isinstance(value, SortedSet) else b"hashtable"
     if not _inspected_members(value):

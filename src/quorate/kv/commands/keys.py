@@ -279,7 +279,7 @@ def _type(context: Context, key: bytes) -> str:
 @KEYS.command(
     "TYPE key",
     "readonly fast",
-    "The type of a value: string, list, hash, set or zset; none if the key does not exist.",
+    "The type of a value: string, list, hash, set, zset or stream; none for a missing key.",
     level=2,
     keys="-",
     inspects=True,

@@ -20,6 +20,7 @@ from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.streams.stream import Stream
 from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
 from quorate.kv.errors import MalformedError
 from quorate.kv.long_strings import frozen
@@ -39,7 +40,12 @@ _ITEM_BYTES = 12
 _Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
 """Key, a string or a part of one or of a collection, and deadline or 0. Parts follow each other."""
 
-_KINDS: dict[int, type[Collection]] = {List.tag: List, Set.tag: Set, SortedSet.tag: SortedSet}
+_KINDS: dict[int, type[Collection]] = {
+    List.tag: List,
+    Set.tag: Set,
+    SortedSet.tag: SortedSet,
+    Stream.tag: Stream,
+}
 
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -187,12 +187,12 @@ class Converter:
 
     def _shaped(self, shape: Shape, replies: Sequence[Reply]) -> _Content:
         items = self._items(replies)
-        if not self._is_resp3:
+        if not self._is_resp3 and shape is not Shape.PAIRED_MAP:
             return items
         if shape is Shape.SET:
             members: dict[Any, object] = {item: True for part in in_parts(items) for item in part}
             return {b"set": self._table(members)}
-        if shape is Shape.MAP:
+        if self._is_resp3 and shape is not Shape.PAIRS:
             return {b"map": self._table(dict(_pairs(items)))}
         return [self._table(pair) for pair in _pairs(items)]
 

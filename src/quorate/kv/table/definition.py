@@ -55,6 +55,8 @@ class Returns(Enum):
     """A write that moves an element of its first key, and answers with it."""
     MEMBERS = auto()
     """A write that may answer with the members of its first key."""
+    ENTRIES = auto()
+    """A write that may answer with entries of the streams in its keys."""
 
 
 class Definition:

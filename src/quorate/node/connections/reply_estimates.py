@@ -22,8 +22,8 @@ def estimate_of_write(command: Command, arguments: list[bytes], database: int) -
         return None
     if command.returns is Returns.ELEMENT:
         return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", arguments[1]], database)
-    if command.returns is Returns.MEMBERS:
-        return estimate_of_keys([arguments[1]], database)
+    if command.returns is Returns.MEMBERS or command.returns is Returns.ENTRIES:
+        return estimate_of_keys(answered_keys(command, arguments), database)
     key = command.returned_key(arguments)
     return None if key is None else read(b"STRLEN", key, database=database)
 
@@ -37,7 +37,7 @@ def answered_keys(command: Command, arguments: list[bytes]) -> list[bytes]:
     """Returns the keys from which a call may return long values or many members."""
     if command.returns is Returns.ELEMENT or command.returns is Returns.MEMBERS:
         return [arguments[1]]
-    if command.is_write:
+    if command.is_write and command.returns is not Returns.ENTRIES:
         key = command.returned_key(arguments)
         return [] if key is None else [key]
     if command.counts_own_work and not command.may_take_long and command.returns is Returns.OTHER:

@@ -1,0 +1,130 @@
+"""Ids, names and groups as arguments, with the errors of Redis."""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.kv.data.database import Database
+from quorate.kv.data.streams.groups import MAX_NAME_BYTES, Group
+from quorate.kv.data.streams.ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
+from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.values import wrong_type
+from quorate.kv.errors import CommandError, printable
+from quorate.kv.table.context import Context
+from quorate.kv.table.syntax import parse_integer
+
+ID_STEPS: Final = 5
+"""The price of parsing or formatting an id."""
+_LONGEST_ID: Final = 127
+_SHOWN_BYTES: Final = 1024
+_LOOKUP_STEPS: Final = 8
+_GROUP_STEPS: Final = 10
+_unusual_number: Final = re.compile(rb"\s*(?:\+?\d+|-0+)").fullmatch
+"""What C's `strtoull` accepts beside plain digits."""
+
+
+def invalid_id() -> CommandError:
+    return CommandError("Invalid stream ID specified as stream command argument")
+
+
+def _parse_part(text: bytes) -> int:
+    if (text.isdigit() or _unusual_number(text)) and (number := int(text)) <= MAX_ID_PART:
+        return number
+    raise invalid_id()
+
+
+def parse_id(argument: bytes, missing_sequence: int = 0) -> bytes:
+    """Parses `milliseconds-sequence`, or only the milliseconds."""
+    if len(argument) > _LONGEST_ID:
+        raise invalid_id()
+    time_ms, dash, sequence = argument.partition(b"-")
+    return make_id(_parse_part(time_ms), _parse_part(sequence) if dash else missing_sequence)
+
+
+def parse_ids(context: Context, arguments: Sequence[bytes], further_steps: int) -> list[bytes]:
+    """Parses ids, and pays this many further steps for each."""
+    ids: list[bytes] = []
+    for argument in arguments:
+        context.spend(ID_STEPS + further_steps)
+        ids.append(parse_id(argument))
+    return ids
+
+
+def parse_bound(argument: bytes, missing_sequence: int = 0) -> bytes:
+    """Parses an id, or `-` and `+` for the least and the greatest one."""
+    if argument == b"-":
+        return MIN_ID
+    return MAX_ID if argument == b"+" else parse_id(argument, missing_sequence)
+
+
+def parse_start(argument: bytes) -> bytes:
+    """Returns the first id of a range. After `(`, the given id is excluded."""
+    if not argument.startswith(b"("):
+        return parse_bound(argument)
+    excluded = parse_id(argument[1:])
+    if excluded == MAX_ID:
+        raise CommandError("invalid start ID for the interval")
+    return next_id(excluded)
+
+
+def parse_end(argument: bytes) -> bytes:
+    """Returns the last id of a range. After `(`, the given id is excluded."""
+    if not argument.startswith(b"("):
+        return parse_bound(argument, MAX_ID_PART)
+    excluded = parse_id(argument[1:], MAX_ID_PART)
+    if excluded == MIN_ID:
+        raise CommandError("invalid end ID for the interval")
+    return previous_id(excluded)
+
+
+def parse_integer_or(argument: bytes, error: str) -> int:
+    """Returns an integer. Any other argument is refused with the given text."""
+    try:
+        return parse_integer(argument)
+    except CommandError:
+        raise CommandError(error) from None
+
+
+def check_name(name: bytes) -> None:
+    """Refuses a name for a new group or consumer if it is too long."""
+    if len(name) > MAX_NAME_BYTES:
+        raise CommandError(f"name exceeds maximum allowed size ({MAX_NAME_BYTES} bytes)")
+
+
+def stream_of(database: Database, key: bytes) -> Stream | None:
+    """Returns the stream in a key; None if the key does not exist."""
+    value = database.get(key)
+    if value is None or isinstance(value, Stream):
+        return value
+    raise wrong_type()
+
+
+def find_stream(context: Context, key: bytes) -> Stream | None:
+    """Does what `stream_of` does, and pays for it."""
+    context.spend(_LOOKUP_STEPS)
+    return stream_of(context.database, key)
+
+
+def find_group(context: Context, key: bytes, name: bytes) -> tuple[Stream, Group]:
+    """Returns a stream and one of its groups. Refuses the command unless both exist."""
+    context.spend(_GROUP_STEPS)
+    stream = find_stream(context, key)
+    group = None if stream is None else stream.group(name)
+    if stream is None or group is None:
+        raise no_key_or_group(key, name)
+    return stream, group
+
+
+def no_key_or_group(key: bytes, name: bytes, more: str = "") -> CommandError:
+    text = f"No such key '{shown(key)}' or consumer group '{shown(name)}'{more}"
+    return CommandError(text, code="NOGROUP")
+
+
+def no_group(key: bytes, name: bytes) -> CommandError:
+    text = f"No such consumer group '{shown(name)}' for key name '{shown(key)}'"
+    return CommandError(text, code="NOGROUP")
+
+
+def shown(argument: bytes) -> str:
+    """Returns an argument as text for an error."""
+    return printable(argument, _SHOWN_BYTES)

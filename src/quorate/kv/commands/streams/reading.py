@@ -1,0 +1,203 @@
+"""`XREAD` and `XREADGROUP`, as they run when they do not wait."""
+
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.streams.arguments import ID_STEPS
+from quorate.kv.commands.streams.consumers import (
+    ASSIGN_STEPS,
+    note_attempt,
+    price_attempt,
+    report_new,
+)
+from quorate.kv.commands.streams.progress import entries_read_after
+from quorate.kv.commands.streams.read_call import NEW_ENTRIES, ReadCall, keys_of_read
+from quorate.kv.commands.streams.replies import ReplyMeter
+from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
+from quorate.kv.data.streams.ids import format_id, next_id
+from quorate.kv.data.streams.rows import CHUNK_ROWS, ROW_STEPS
+from quorate.kv.data.streams.stream import Stream
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family, Returns
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
+from quorate.slices import pause_point
+
+STREAM_READING = Family("stream", "Reading streams")
+_command = partial(STREAM_READING.command, level=7, is_raw=True, keys=keys_of_read)
+
+_KEY_STEPS: Final = ID_STEPS + 3 * ROW_STEPS
+_DELIVERY_STEPS: Final = 12 * ROW_STEPS
+_APPEND_STEPS: Final = 2
+_SHARE_OF_WORK: Final = 4
+"""New entries are taken for this part of the work that is left. Scripts pay twice, and convert."""
+
+
+def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> ReadCall:
+    date_ms = context.keyspace.clock.date_of(context.time_ms)
+    return ReadCall(
+        arguments, is_of_group=is_of_group, date_ms=date_ms, is_scripted=context.is_scripted
+    )
+
+
+def _sources(context: Context, call: ReadCall) -> list[tuple[Stream | None, bytes]]:
+    sources: list[tuple[Stream | None, bytes]] = []
+    for position in range(len(call.keys)):
+        context.spend(_KEY_STEPS)
+        sources.append(call.source(context.database, position))
+    return sources
+
+
+def _by_key(items: list[Reply]) -> Reply:
+    return Shaped(Shape.PAIRED_MAP, items) if items else NULL_ARRAY
+
+
+@_command(
+    "XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
+    "readonly blocking movablekeys",
+    "The entries after an id, for each stream that has any; nil if none has. `$` is a stream's "
+    "last id.",
+)
+def xread(context: Context, *arguments: bytes) -> Reply:
+    call = _parse(context, arguments, is_of_group=False)
+    meter = ReplyMeter(context)
+    items: list[Reply] = []
+    for position, (stream, after) in enumerate(_sources(context, call)):
+        context.spend(ROW_STEPS)
+        if stream is not None and after < stream.last_id:
+            entries = meter.entries(stream.entries(next_id(after)), call.count)
+            if entries:
+                meter.count(len(call.keys[position]))
+                items += (call.keys[position], entries)
+    return _by_key(items)
+
+
+class _Delivery:
+    """What `XREADGROUP` takes from one key. It is planned and paid before any stream changes.
+
+    Attributes:
+        items: for the reply.
+        new_ids: the entries that are new to the group.
+        repeated: the consumer's pending entries that it gets again, as they will be.
+        growth: about how many bytes the stream will gain.
+    """
+
+    __slots__ = ("_call", "_context", "growth", "items", "new_ids", "repeated")
+
+    def __init__(self, context: Context, call: ReadCall) -> None:
+        self.items: list[Reply] = []
+        self.new_ids: list[bytes] = []
+        self.repeated: list[PendingEntry] = []
+        self.growth = 0
+        self._context = context
+        self._call = call
+
+    def _group_in(self, stream: Stream) -> Group:
+        group = stream.group(self._call.group)
+        assert group is not None
+        return group
+
+    def plan(self, stream: Stream, after: bytes, meter: ReplyMeter, last_step: int) -> None:
+        """Finds the entries. Beyond the first one of the reply, new ones end at `last_step`."""
+        group = self._group_in(stream)
+        self._context.spend(_DELIVERY_STEPS)
+        self.growth = price_attempt(self._context, group, self._call.consumer)
+        if after != NEW_ENTRIES:
+            self._plan_repeated(stream, group, next_id(after), meter)
+        elif group.last_id < stream.last_id:
+            self._plan_new(stream, group, meter, last_step)
+
+    def _plan_new(self, stream: Stream, group: Group, meter: ReplyMeter, last_step: int) -> None:
+        context, call = self._context, self._call
+        last_pending_id = group.last_pending_id()
+        for entry_id, fields in stream.entries(next_id(group.last_id)):
+            if not meter.is_empty and (context.steps > last_step or not meter.has_room_for(fields)):
+                break
+            self.items.append(meter.entry(entry_id, fields))
+            self.new_ids.append(entry_id)
+            if call.needs_ack:
+                context.spend(_APPEND_STEPS if self.new_ids[0] > last_pending_id else ASSIGN_STEPS)
+                self.growth += PENDING_ENTRY_BYTES
+            if len(self.items) == call.count:
+                break
+
+    def _plan_repeated(self, stream: Stream, group: Group, start: bytes, meter: ReplyMeter) -> None:
+        consumer = group.consumer(self._call.consumer)
+        if consumer is None:
+            return
+        for pending in group.pending_from(start, consumer):
+            self._context.spend(ASSIGN_STEPS)
+            fields = stream.fields_of(pending.entry_id)
+            if fields is None:
+                meter.count()
+                self.items.append([format_id(pending.entry_id), NULL_ARRAY])
+            else:
+                self.items.append(meter.entry(pending.entry_id, fields))
+                pending.delivered_ms = self._context.time_ms
+                pending.deliveries = min(pending.deliveries + 1, MAX_INTEGER)
+                self.repeated.append(pending)
+            if len(self.items) == self._call.count:
+                break
+
+    def apply(self, stream: Stream) -> bool:
+        """Changes the group. Returns whether the consumer is new."""
+        group, ids, now_ms = self._group_in(stream), self.new_ids, self._context.time_ms
+        becomes_pending = self._call.needs_ack and len(ids) > 0
+        owner, is_new = note_attempt(group, self._call.consumer, now_ms, is_active=becomes_pending)
+        if self.repeated:
+            group.assign(self.repeated)
+        if ids:
+            group.move_to(ids[-1], entries_read_after(stream, group, ids))
+        if becomes_pending:
+            group.deliver(ids, owner, now_ms)
+        return is_new
+
+
+def _plan(
+    context: Context, call: ReadCall, items: list[Reply]
+) -> list[tuple[bytes, Stream, _Delivery]]:
+    """Plans the delivery for each key, and adds the keys and their entries to the reply."""
+    sources = _sources(context, call)
+    meter = ReplyMeter(context)
+    last_step = context.steps + (context.max_steps - context.steps) // _SHARE_OF_WORK
+    planned: list[tuple[bytes, Stream, _Delivery]] = []
+    earlier: dict[bytes, tuple[Stream, _Delivery]] = {}
+    for position, (stream, after) in enumerate(sources):
+        assert stream is not None
+        key, delivery, seen = call.keys[position], _Delivery(context, call), stream
+        if key in earlier:  # a key that is named again is read as its last delivery leaves it
+            seen, last = earlier[key]
+            context.spend(
+                _DELIVERY_STEPS + len(seen) // CHUNK_ROWS + ASSIGN_STEPS * len(last.items)
+            )
+            seen = seen.copy()
+            last.apply(seen)
+        delivery.plan(seen, after, meter, last_step)
+        earlier[key] = seen, delivery
+        planned.append((key, stream, delivery))
+        if delivery.items or after != NEW_ENTRIES:
+            meter.count(len(key))
+            items += (key, delivery.items)
+    return planned
+
+
+@_command(
+    "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] "
+    "STREAMS key [key ...] id [id ...]",
+    "write blocking movablekeys",
+    "With the id `>`, gives a consumer entries that its group has not had; they are pending until "
+    "`XACK`. With another id, gives it its own pending entries again.",
+    returns=Returns.ENTRIES,
+)
+def xreadgroup(context: Context, *arguments: bytes) -> Reply:
+    items: list[Reply] = []
+    planned = _plan(context, _parse(context, arguments, is_of_group=True), items)
+    context.check_growth(sum(delivery.growth for _, _, delivery in planned))
+    for key, stream, delivery in planned:
+        context.database.prepare_change(key, stream)
+        is_new = delivery.apply(stream)
+        context.database.update(key, stream)
+        if is_new:
+            report_new(context, key)
+        pause_point()
+    return _by_key(items)

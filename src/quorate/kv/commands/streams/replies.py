@@ -1,0 +1,58 @@
+"""Makes the items of a reply from entries, and pays for each."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.kv.data.collection import total_length
+from quorate.kv.data.streams.ids import format_id
+from quorate.kv.data.streams.stream import Entry
+from quorate.kv.table.context import Context
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.replies import Reply
+
+_ITEM_STEPS: Final = 40
+_FIELD_STEPS: Final = 2
+_ITEM_BYTES: Final = 128
+"""Covers an id and the arrays or numbers beside it, as `reply_bytes` counts them."""
+_FIELD_BYTES: Final = 16
+
+
+class ReplyMeter:
+    """Counts the work and the size of one reply while it grows, before anything has changed.
+
+    Its methods raise `CommandError` at the ceiling on work or at the limit on replies.
+    """
+
+    __slots__ = ("_context", "_size")
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._size = 0
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._size
+
+    def count(self, length: int = 0, fields: int = 0) -> None:
+        """Counts an item that has an id, and strings of this total length."""
+        self._context.spend(_ITEM_STEPS + _FIELD_STEPS * fields + length // COPIED_PER_STEP)
+        self._size += _ITEM_BYTES + _FIELD_BYTES * fields + length
+        self._context.check_reply(self._size)
+
+    def has_room_for(self, fields: list[bytes]) -> bool:
+        """Whether an entry would leave half of the limit on the reply's size."""
+        size = _ITEM_BYTES + _FIELD_BYTES * len(fields) + total_length(fields)
+        return self._size + size <= self._context.max_reply_bytes // 2
+
+    def entry(self, entry_id: bytes, fields: list[bytes]) -> Reply:
+        self.count(total_length(fields), len(fields))
+        return [format_id(entry_id), fields]
+
+    def entries(self, entries: Iterator[Entry], count: int) -> list[Reply]:
+        """Returns the first `count` entries; all of them for 0."""
+        items: list[Reply] = []
+        for entry_id, fields in entries:
+            items.append(self.entry(entry_id, fields))
+            if len(items) == count:
+                break
+        return items

@@ -1,0 +1,1 @@
+"""The stream type. `stream` describes how its parts fit together."""

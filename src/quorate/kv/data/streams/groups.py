@@ -1,0 +1,300 @@
+"""A consumer group: how far it has read, its consumers, and the entries that are pending.
+
+Groups and consumers have numbers, which stand for their names in other rows. A group's rows are:
+
+    g name                  its number, position and counts
+    h group n name          the number of a consumer
+    h group c consumer      a consumer's times, count and name
+    h group p id            a page of the pending list: id, consumer, time, deliveries
+    h group o consumer id   a page of the ids that are pending for one consumer
+
+Times are those of `Clock`, so a correction of the Unix time changes no idle time.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from struct import Struct
+from typing import Final
+
+from quorate.kv.data.streams.ids import ID_BYTES, MIN_ID
+from quorate.kv.data.streams.pages import PAGE_RECORDS, Pages
+from quorate.kv.data.streams.rows import ROW_STEPS, SortedRows
+from quorate.slices import in_parts, pause_point
+
+MAX_NAME_BYTES: Final = 4096
+"""The longest name of a group or a consumer."""
+UNKNOWN_COUNT: Final = -1
+"""The `entries_read` of a group if it cannot be computed."""
+NEVER_ACTIVE: Final = -1
+
+GROUP_PREFIX: Final = b"g"
+NUMBER_BYTES: Final = 8
+_GROUP: Final = Struct(">8s16sqQQQ")
+_CONSUMER: Final = Struct(">qqQ")
+_CONSUMER_BYTES: Final = 24
+_DELIVERY: Final = Struct(">qQ")
+_OWNER_END: Final = ID_BYTES + NUMBER_BYTES
+_PENDING_BYTES: Final = _OWNER_END + 16
+_FILTER_STEPS: Final = 2 * PAGE_RECORDS
+_IDS_PER_PAUSE: Final = 64
+
+PENDING_ENTRY_BYTES: Final = 64
+"""About the computed memory of a pending entry, in both lists."""
+
+
+class Consumer:
+    """A consumer as it was when it was read.
+
+    Attributes:
+        number: identifies it in its group.
+        seen_ms: when it last tried to read or claim.
+        active_ms: when it last got an entry, or `NEVER_ACTIVE`.
+        pending_count: how many entries are pending for it.
+    """
+
+    __slots__ = ("active_ms", "name", "number", "pending_count", "seen_ms")
+
+    def __init__(self, number: bytes, row: bytes) -> None:
+        seen_ms, active_ms, pending_count = _CONSUMER.unpack_from(row)
+        self.number = number
+        self.name = row[_CONSUMER_BYTES:]
+        self.seen_ms: int = seen_ms
+        self.active_ms: int = active_ms
+        self.pending_count: int = pending_count
+
+
+class PendingEntry:
+    """An entry that was delivered and is not acknowledged. The stream may have lost it since.
+
+    Attributes:
+        owner: the number of its consumer.
+        delivered_ms: when it was last delivered.
+        deliveries: how often it was delivered.
+    """
+
+    __slots__ = ("delivered_ms", "deliveries", "entry_id", "owner")
+
+    def __init__(self, entry_id: bytes, owner: bytes, delivered_ms: int, deliveries: int) -> None:
+        self.entry_id = entry_id
+        self.owner = owner
+        self.delivered_ms = delivered_ms
+        self.deliveries = deliveries
+
+    def idle_ms(self, now_ms: int) -> int:
+        return max(0, now_ms - self.delivered_ms)
+
+
+def _pending_entry(record: bytes) -> PendingEntry:
+    delivered_ms, deliveries = _DELIVERY.unpack_from(record, _OWNER_END)
+    return PendingEntry(record[:ID_BYTES], record[ID_BYTES:_OWNER_END], delivered_ms, deliveries)
+
+
+def new_group_row(number: int, last_id: bytes, entries_read: int) -> bytes:
+    return _GROUP.pack(number.to_bytes(NUMBER_BYTES), last_id, entries_read, 0, 0, 0)
+
+
+class Group:
+    """A view of a group, whose methods change the rows at once. Use one view of it at a time.
+
+    Attributes, all read-only:
+        last_id: entries after this id are new to the group.
+        entries_read: how many entries of the stream's whole history come up to `last_id`, or
+            `UNKNOWN_COUNT`.
+    """
+
+    __slots__ = (
+        "_last_number",
+        "_number",
+        "_pending",
+        "_prefix",
+        "_rows",
+        "consumer_count",
+        "entries_read",
+        "last_id",
+        "name",
+        "pending_count",
+    )
+
+    def __init__(self, rows: SortedRows, name: bytes, row: bytes) -> None:
+        number, last_id, entries_read, consumers, pending, last_number = _GROUP.unpack(row)
+        self.name = name
+        self.last_id: bytes = last_id
+        self.entries_read: int = entries_read
+        self.consumer_count: int = consumers
+        self.pending_count: int = pending
+        self._last_number: int = last_number
+        self._number: bytes = number
+        self._rows = rows
+        self._prefix = b"h" + self._number
+        self._pending = Pages(rows, self._prefix + b"p", _PENDING_BYTES)
+
+    def _save(self) -> None:
+        row = _GROUP.pack(
+            self._number,
+            self.last_id,
+            self.entries_read,
+            self.consumer_count,
+            self.pending_count,
+            self._last_number,
+        )
+        self._rows.set(GROUP_PREFIX + self.name, row)
+
+    def move_to(self, last_id: bytes, entries_read: int) -> None:
+        self.last_id, self.entries_read = last_id, entries_read
+        self._save()
+
+    def row_keys(self, spend: Callable[[int], None]) -> list[bytes]:
+        """Returns the keys of all of its rows, and pays for their removal."""
+        return [GROUP_PREFIX + self.name, *self._keys_with(self._prefix, spend)]
+
+    def _keys_with(self, prefix: bytes, spend: Callable[[int], None]) -> list[bytes]:
+        keys: list[bytes] = []
+        for key, _ in self._rows.rows_with(prefix):
+            spend(2 * ROW_STEPS)
+            keys.append(key)
+        return keys
+
+    # ------------------------------------------------------------------ consumers
+
+    def has_consumer(self, name: bytes) -> bool:
+        return bool(self._rows.get(self._prefix + b"n" + name))
+
+    def consumer(self, name: bytes) -> Consumer | None:
+        number = self._rows.get(self._prefix + b"n" + name)
+        return self.consumer_with(number) if number else None
+
+    def consumer_with(self, number: bytes) -> Consumer:
+        """Returns the existing consumer with this number."""
+        return Consumer(number, self._rows.get(self._prefix + b"c" + number))
+
+    def consumers(self) -> Iterator[Consumer]:
+        """Yields the consumers in the order of their names."""
+        for _, number in self._rows.rows_with(self._prefix + b"n"):
+            yield self.consumer_with(number)
+
+    def add_consumer(self, name: bytes, seen_ms: int) -> Consumer:
+        """Adds a consumer that does not exist."""
+        self._last_number += 1
+        self.consumer_count += 1
+        number = self._last_number.to_bytes(NUMBER_BYTES)
+        row = _CONSUMER.pack(seen_ms, NEVER_ACTIVE, 0) + name
+        self._rows.set(self._prefix + b"n" + name, number)
+        self._rows.set(self._prefix + b"c" + number, row)
+        self._save()
+        return Consumer(number, row)
+
+    def set_times(self, number: bytes, *, seen_ms: int, active_ms: int) -> None:
+        """Sets the times of a consumer."""
+        key = self._prefix + b"c" + number
+        row = self._rows.get(key)
+        self._rows.set(
+            key,
+            _CONSUMER.pack(seen_ms, active_ms, _CONSUMER.unpack_from(row)[2])
+            + row[_CONSUMER_BYTES:],
+        )
+
+    def _count_pending(self, number: bytes, added: int) -> None:
+        key = self._prefix + b"c" + number
+        row = self._rows.get(key)
+        seen_ms, active_ms, count = _CONSUMER.unpack_from(row)
+        self._rows.set(
+            key, _CONSUMER.pack(seen_ms, active_ms, count + added) + row[_CONSUMER_BYTES:]
+        )
+        self.pending_count += added
+
+    def _ids_of(self, number: bytes) -> Pages:
+        return Pages(self._rows, self._prefix + b"o" + number, ID_BYTES)
+
+    def plan_removal(
+        self, consumer: Consumer, spend: Callable[[int], None]
+    ) -> tuple[list[bytes], list[bytes]]:
+        """Pays for `remove_consumer`. Returns the keys of the pages to remove and to change."""
+        shared: list[bytes] = []
+        for entry_id in self._ids_of(consumer.number).records_from(MIN_ID):
+            if not shared or not self._pending.covers(shared[-1], entry_id):
+                spend(3 * ROW_STEPS + 2 * _FILTER_STEPS)
+                shared.append(self._pending.key_of(entry_id))
+        return self._keys_with(self._prefix + b"o" + consumer.number, spend), shared
+
+    def remove_consumer(self, consumer: Consumer, plan: tuple[list[bytes], list[bytes]]) -> None:
+        """Removes a consumer and its pending entries. It may pause."""
+        own, shared = plan
+        for key in own:
+            self._rows.set(key, b"")
+            pause_point()
+        for key in shared:
+            self._pending.remove_marked(key, consumer.number)
+            pause_point()
+        self._rows.set(self._prefix + b"n" + consumer.name, b"")
+        self._rows.set(self._prefix + b"c" + consumer.number, b"")
+        self.consumer_count -= 1
+        self.pending_count -= consumer.pending_count
+        self._save()
+
+    # ------------------------------------------------------------------ pending entries
+
+    def pending_entry(self, entry_id: bytes) -> PendingEntry | None:
+        record = self._pending.get(entry_id)
+        return _pending_entry(record) if record else None
+
+    def last_pending_id(self) -> bytes:
+        """Returns the greatest pending id; an empty string, which is less than any id, if none."""
+        return self._pending.last()[:ID_BYTES]
+
+    def pending_from(
+        self, start: bytes, consumer: Consumer | None = None
+    ) -> Iterator[PendingEntry]:
+        """Yields the pending entries from an id on; all, or those of one consumer."""
+        if consumer is None:
+            for record in self._pending.records_from(start):
+                yield _pending_entry(record)
+        else:
+            for entry_id in self._ids_of(consumer.number).records_from(start):
+                yield _pending_entry(self._pending.get(entry_id))
+
+    def assign(self, entries: Sequence[PendingEntry]) -> None:
+        """Makes entries pending as given, whether or not they were pending. It may pause."""
+        for part in in_parts(entries, _IDS_PER_PAUSE):
+            for entry in part:
+                self._assign(entry)
+        self._save()
+
+    def _assign(self, entry: PendingEntry) -> None:
+        entry_id, owner = entry.entry_id, entry.owner
+        record = entry_id + owner + _DELIVERY.pack(entry.delivered_ms, entry.deliveries)
+        old_owner = self._pending.put(record)[ID_BYTES:_OWNER_END]
+        if old_owner != owner:
+            if old_owner:
+                self._release(entry_id, old_owner)
+            self._ids_of(owner).put(entry_id)
+            self._count_pending(owner, 1)
+
+    def _release(self, entry_id: bytes, owner: bytes) -> None:
+        self._ids_of(owner).pop(entry_id)
+        self._count_pending(owner, -1)
+
+    def deliver(self, ids: Sequence[bytes], owner: bytes, now_ms: int) -> None:
+        """Makes entries pending as delivered once. The ids ascend. It may pause.
+
+        That is much faster than `assign` if they are greater than `last_pending_id`.
+        """
+        if ids[0] <= self.last_pending_id():
+            for part in in_parts(ids):
+                self.assign([PendingEntry(entry_id, owner, now_ms, 1) for entry_id in part])
+            return
+        rest = owner + _DELIVERY.pack(now_ms, 1)
+        own_ids = self._ids_of(owner)
+        for part in in_parts(ids):
+            self._pending.append(rest.join(part) + rest)
+            own_ids.append(b"".join(part))
+        self._count_pending(owner, len(ids))
+        self._save()
+
+    def acknowledge(self, ids: Sequence[bytes]) -> int:
+        """Removes entries from the pending lists. Returns how many were pending. It may pause."""
+        before = self.pending_count
+        for part in in_parts(ids, _IDS_PER_PAUSE):
+            for entry_id in part:
+                if record := self._pending.pop(entry_id):
+                    self._release(entry_id, record[ID_BYTES:_OWNER_END])
+        self._save()
+        return before - self.pending_count

@@ -1,0 +1,65 @@
+"""The id of an entry: milliseconds and a sequence number, as 16 bytes that sort like the pair."""
+
+from struct import Struct
+from typing import Final
+
+ID_BYTES: Final = 16
+MAX_ID_PART: Final = 2**64 - 1
+MIN_ID: Final = bytes(ID_BYTES)
+"""0-0, which no entry has."""
+MAX_ID: Final = b"\xff" * ID_BYTES
+
+_pack: Final = Struct(">QQ").pack
+_unpack: Final = Struct(">QQ").unpack
+_TEXT = b"%d-%d"  # with a literal format, mypyc never frees a number of 63 bits
+
+
+def make_id(time_ms: int, sequence: int) -> bytes:
+    """Returns an id. Both parts are from 0 to `MAX_ID_PART`."""
+    return _pack(time_ms, sequence)
+
+
+def split_id(entry_id: bytes) -> tuple[int, int]:
+    """Returns the milliseconds and the sequence number."""
+    time_ms, sequence = _unpack(entry_id)
+    return time_ms, sequence
+
+
+def format_id(entry_id: bytes) -> bytes:
+    """Returns an id as clients see it, such as `1700000000000-3`."""
+    return _TEXT % _unpack(entry_id)
+
+
+def next_id(entry_id: bytes) -> bytes:
+    """Returns the least greater id. `MAX_ID` has none."""
+    time_ms, sequence = split_id(entry_id)
+    return make_id(time_ms, sequence + 1) if sequence < MAX_ID_PART else make_id(time_ms + 1, 0)
+
+
+def previous_id(entry_id: bytes) -> bytes:
+    """Returns the greatest lesser id. `MIN_ID` has none."""
+    time_ms, sequence = split_id(entry_id)
+    return make_id(time_ms, sequence - 1) if sequence else make_id(time_ms - 1, MAX_ID_PART)
+
+
+def count_below(packed: bytes, entry_id: bytes, offset: int, width: int, count: int) -> int:
+    """Returns how many records have a lesser id.
+
+    Args:
+        packed: holds records that each begin with an id, in ascending order.
+        entry_id: need not be among them.
+        offset: where the first record begins.
+        width: the length of a record.
+        count: the number of records.
+    """
+    if packed[offset : offset + ID_BYTES] >= entry_id:  # queues are mostly used at their head
+        return 0
+    low, high = 0, count
+    while low < high:
+        middle = (low + high) // 2
+        start = offset + middle * width
+        if packed[start : start + ID_BYTES] < entry_id:
+            low = middle + 1
+        else:
+            high = middle
+    return low

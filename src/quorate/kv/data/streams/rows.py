@@ -1,0 +1,208 @@
+"""A collection of *rows*, each a key and a value, in the order of their keys.
+
+Keys and values are strings, which never change. So a snapshot or a copy shares them, undo keeps
+only the old value of each changed row, and the garbage collector has nothing to look at.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from typing import ClassVar, Final
+
+from quorate.kv.data.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
+from quorate.slices import pause_point
+
+CHUNK_ROWS: Final = 256
+"""A chunk with more rows is split."""
+ROW_STEPS: Final = 6
+"""The price of finding, setting or removing a row."""
+
+Row = tuple[bytes, bytes]
+_NO_ROW: Final = (b"", b"")
+
+
+class _Chunk:
+    """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes."""
+
+    __slots__ = ("is_shared", "keys", "values")
+
+    def __init__(self, keys: list[bytes], values: list[bytes]) -> None:
+        self.keys = keys
+        self.values = values
+        self.is_shared = False
+
+
+class SortedRows(Collection):
+    """Values by key. No value is empty: an empty string stands for a missing row."""
+
+    member_bytes: ClassVar[int] = 110
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._chunks = [_Chunk([], [])]  # only a chunk that is alone may be empty
+        self._bounds: list[bytes] = []  # the least key that each chunk but the first may have
+        self._row_count = 0
+        self._old_values: dict[bytes, bytes] | None = None  # while it records
+
+    def __len__(self) -> int:
+        return self._row_count
+
+    def get(self, key: bytes) -> bytes:
+        """Returns the value of a row."""
+        chunk = self._chunks[bisect_right(self._bounds, key)]
+        position = bisect_left(chunk.keys, key)
+        if position < len(chunk.keys) and chunk.keys[position] == key:
+            return chunk.values[position]
+        return b""
+
+    def first_from(self, key: bytes, prefix: bytes) -> Row:
+        """Returns the first row from this key on, if the row's key has the prefix."""
+        number = bisect_right(self._bounds, key)
+        chunk = self._chunks[number]
+        position = bisect_left(chunk.keys, key)
+        if position == len(chunk.keys):
+            if number == len(self._bounds):
+                return _NO_ROW
+            chunk, position = self._chunks[number + 1], 0
+        found = chunk.keys[position]
+        return (found, chunk.values[position]) if found.startswith(prefix) else _NO_ROW
+
+    def first_after(self, key: bytes, prefix: bytes) -> Row:
+        """Returns the first row after this key, if the row's key has the prefix."""
+        return self.first_from(key + b"\0", prefix)
+
+    def last_before(self, key: bytes, prefix: bytes) -> Row:
+        """Returns the last row before this key, if the row's key has the prefix."""
+        number = bisect_right(self._bounds, key)
+        chunk = self._chunks[number]
+        position = bisect_left(chunk.keys, key) - 1
+        if position < 0:
+            if not number:
+                return _NO_ROW
+            chunk = self._chunks[number - 1]
+        found = chunk.keys[position]
+        return (found, chunk.values[position]) if found.startswith(prefix) else _NO_ROW
+
+    def rows_with(self, prefix: bytes) -> Iterator[Row]:
+        """Yields the rows whose keys have a prefix. Rows may change meanwhile."""
+        key, value = self.first_from(prefix, prefix)
+        while value:
+            yield key, value
+            key, value = self.first_after(key, prefix)
+
+    # ------------------------------------------------------------------ changes
+
+    def set(self, key: bytes, value: bytes) -> None:
+        """Adds or replaces a row, or removes it if the value is empty."""
+        number = bisect_right(self._bounds, key)
+        chunk = self._chunks[number]
+        if chunk.is_shared:
+            chunk = _Chunk(chunk.keys.copy(), chunk.values.copy())
+            self._chunks[number] = chunk
+        position = bisect_left(chunk.keys, key)
+        exists = position < len(chunk.keys) and chunk.keys[position] == key
+        old = chunk.values[position] if exists else b""
+        if exists and value:
+            chunk.values[position] = value
+        elif exists:
+            self._remove(number, position)
+        elif value:
+            self._insert(number, position, key, value)
+        self.content_bytes += len(value) - len(old)
+        old_values = self._old_values
+        if old_values is not None:
+            self._record(old_values, key, old, value)
+
+    def _insert(self, number: int, position: int, key: bytes, value: bytes) -> None:
+        keys, values = self._chunks[number].keys, self._chunks[number].values
+        keys.insert(position, key)
+        values.insert(position, value)
+        self._row_count += 1
+        self.content_bytes += len(key)
+        if len(keys) > CHUNK_ROWS:
+            half = CHUNK_ROWS // 2
+            self._chunks[number] = _Chunk(keys[:half], values[:half])
+            self._chunks.insert(number + 1, _Chunk(keys[half:], values[half:]))
+            self._bounds.insert(number, keys[half])
+
+    def _remove(self, number: int, position: int) -> None:
+        chunk = self._chunks[number]
+        self._row_count -= 1
+        self.content_bytes -= len(chunk.keys.pop(position))
+        del chunk.values[position]
+        if not chunk.keys and self._bounds:
+            del self._chunks[number]
+            del self._bounds[max(0, number - 1)]
+
+    def _record(self, old_values: dict[bytes, bytes], key: bytes, old: bytes, new: bytes) -> None:
+        if key not in old_values:
+            old_values[key] = old
+            if old:
+                self.kept_bytes += self.size_for(1, len(key) + len(old))
+        if not new and not old_values[key]:  # the record would keep the key alive, uncounted
+            del old_values[key]
+
+    # ------------------------------------------------------------------ for its database
+
+    @property
+    def can_be_packed(self) -> bool:
+        return False
+
+    def _shared_chunks(self) -> list[_Chunk]:
+        for chunk in self._chunks:
+            chunk.is_shared = True
+        return self._chunks.copy()
+
+    def _fill(self, copy: "SortedRows") -> None:
+        copy._chunks, copy._bounds = self._shared_chunks(), self._bounds.copy()  # noqa: SLF001
+        copy._row_count, copy.content_bytes = self._row_count, self.content_bytes  # noqa: SLF001
+
+    def begin_recording(self) -> None:
+        self._old_values = {}
+
+    def undo(self) -> None:
+        old_values, self._old_values = self._old_values, None
+        while old_values:
+            key, value = old_values.popitem()
+            self.set(key, value)
+            pause_point()
+
+    def end_recording(self) -> None:
+        old_values, self._old_values = self._old_values, None
+        while old_values is not None and len(old_values) > CHUNK_ROWS:
+            old_values.popitem()
+            pause_point()
+
+    def _walk_rows(self) -> Iterator[tuple[list[bytes], int]]:
+        """Returns the rows as of now, in at least one part, each with about its encoded size.
+
+        In a part, keys and values alternate. Where parts end follows from the rows alone.
+        """
+        return _parts(self._shared_chunks())
+
+    def _restore_rows(self, rows: list[bytes]) -> None:
+        for key, value in zip(rows[::2], rows[1::2], strict=True):
+            self.set(key, value)
+
+    def digest_items(self) -> Iterator[object]:
+        for chunk in self._chunks:
+            yield from zip(chunk.keys, chunk.values, strict=True)
+
+    def free(self, count: int) -> bool:
+        while self._chunks and count > 0:
+            count -= len(self._chunks.pop().keys)
+        return bool(self._chunks)
+
+
+def _parts(chunks: list[_Chunk]) -> Iterator[tuple[list[bytes], int]]:
+    part: list[bytes] = []
+    size = 0
+    chunks.reverse()
+    while chunks:
+        chunk = chunks.pop()  # so that rows which were replaced meanwhile are freed one by one
+        for key, value in zip(chunk.keys, chunk.values, strict=True):
+            if size >= PART_BYTES:
+                yield part, size
+                part, size = [], 0
+            part += (key, value)
+            size += len(key) + len(value) + ENCODED_MEMBER_BYTES
+    yield part, size
