@@ -63,6 +63,10 @@ class Redis:
     def execute(self, *words):
         """Returns the reply; an error is a `hiredis.ReplyError`."""
         self._connection.sendall(encode(*words))
+        return self.receive()
+
+    def receive(self):
+        """Returns the next reply or push."""
         while (reply := self._reader.gets()) is False:
             self._reader.feed(self._connection.recv(65536))
         return reply

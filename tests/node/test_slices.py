@@ -125,7 +125,7 @@ def test_writes_that_ask_for_lengths_wait_in_order(cluster):
 def test_a_transaction_of_many_commands_does_not_wait_until_it_is_sent_again(cluster):
     # Its memory was taken for the size of its entry, for which a disk gets more time.
     leader = cluster.leader
-    writer = sending(leader, encode("MULTI") + encode("PING") * 16_000)
+    writer = sending(leader, encode("MULTI") + encode("DEL", "k") + encode("PING") * 15_999)
     await_replies(cluster, writer, 16_001)
     write_for(cluster, leader, 6)
     step_until(cluster, lambda: is_busy(leader))

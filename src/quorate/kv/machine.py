@@ -49,9 +49,11 @@ from quorate.kv.formats.short_writes import Append, Put, ShortWrite
 from quorate.kv.hits import count_hits
 from quorate.kv.old_levels import caps, level1
 from quorate.kv.old_levels.transactions import TransactionBudget
-from quorate.kv.query import Figures, Query
+from quorate.kv.query import Figures, Query, TransactionQuery
+from quorate.kv.read_transactions import execute_reads
 from quorate.kv.table.access import categories_of
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
+from quorate.kv.table.definition import Command
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import AnyWrite, as_request, decode_long_write, decode_write
@@ -122,10 +124,11 @@ class KeyValueMachine:
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._context.index = self._keyspace.clock.index = index
-            self._position = self.entry_steps = 0
+            self._position = 0
             self.is_entry_spent = False
             self._date_ms = date_ms
             self._keyspace.enter(date_ms)
+            self.entry_steps = self._keyspace.notifier.take_steps()
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
         """See `LeveledMachine`."""
@@ -166,7 +169,7 @@ class KeyValueMachine:
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
-            and not keyspace.notifier.classes
+            and not (keyspace.notifier.classes or keyspace.events.writer)
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
@@ -183,8 +186,11 @@ class KeyValueMachine:
         if keyspace.evicts and not isinstance(decoded, _NEEDS_NO_ROOM):
             self._context.position = self._position  # for the evictor's random numbers
             execute = partial(self._apply_and_count, decoded, len(command))
-            return self._evictor.run_write(execute, len(command))
-        return self._apply_and_count(decoded, len(command))
+            reply = self._evictor.run_write(execute, len(command))
+        else:
+            reply = self._apply_and_count(decoded, len(command))
+        keyspace.events.reader = keyspace.events.writer = 0
+        return reply
 
     def _apply_and_count(self, write: AnyWrite, size: int) -> bytes:
         self._context.steps = 0
@@ -329,7 +335,8 @@ class KeyValueMachine:
             keyspace.scripts.begin_recording()
         try:
             reply = [
-                execution.execute(self._begin(database), arguments) for database, arguments in calls
+                execution.execute(self._begin(database), arguments, keyspace.events.reader)
+                for database, arguments in calls
             ]
         except CommandError as error:
             reply = transactions.aborted(error)
@@ -392,28 +399,34 @@ class KeyValueMachine:
         context.marks_uses = False
         user = query.user
         try:
-            if user is not None and self._must_check(user):
-                self.users.find(user).check(query.command, query.arguments, self._level)
+            sender = self.users.find(user) if user is not None and self._must_check(user) else None
+            if type(query) is TransactionQuery:
+                return execute_reads(context, query, sender, self._note_read)
+            if sender is not None:
+                sender.check(query.command, query.arguments, self._level)
+            if query.reader:
+                query.command.track_keys(context, query.arguments, query.reader)
             context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
             reply = query.command.execute(context, query.arguments)
         except CommandError as error:
             return ErrorReply(error.code, error.text)
         if user is not None:
-            count_hits(
-                self._keyspace.counts, query.command, query.arguments, reply, context.database
-            )
-        if self._keyspace.reports_reads:
-            self._report_read(query)
+            self._note_read(query.command, query.arguments, reply, query)
         # A command that returns an array has paid for it.
         if type(reply) is bytes and self._level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
         return reply
 
-    def _report_read(self, query: Query) -> None:
-        if query.touches or query.command.name == "touch":
-            key_hashes = query.command.used_hashes(self._context, query.arguments)
+    def _note_read(
+        self, command: Command, arguments: list[bytes], reply: Reply, query: Query
+    ) -> None:
+        """Counts the hits of a client's call in a query, and reports its keys for eviction."""
+        keyspace = self._keyspace
+        count_hits(keyspace.counts, command, arguments, reply, self._context.database)
+        if keyspace.reports_reads and (query.touches or command.name == "touch"):
+            key_hashes = command.used_hashes(self._context, arguments)
             if key_hashes:
-                self._keyspace.events.add(KeysRead(key_hashes))
+                keyspace.events.add(KeysRead(key_hashes))
 
     # ------------------------------------------------------------------ for the node
 
@@ -486,7 +499,10 @@ class KeyValueMachine:
         if self._level < Since.LOGGED_COMMANDS:
             level1.restore(section, self._keyspace)
             return
-        if (users := sections.restore(section, self._keyspace)) is not None:
+        self._keyspace.suspend_key_events()
+        users = sections.restore(section, self._keyspace)
+        self._keyspace.resume_key_events()
+        if users is not None:
             self._set_users(users)
 
     def free(self) -> bool:

@@ -6,6 +6,9 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.script_store import ScriptFigures
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.table.definition import Command
+from quorate.protocol.replies import ErrorReply, Reply
+
+REPLY_TOO_LONG = "reply exceeds maximum allowed size"
 
 
 class Query(msgspec.Struct, frozen=True, gc=False):
@@ -18,6 +21,7 @@ class Query(msgspec.Struct, frozen=True, gc=False):
         max_reply_bytes: a reply must not be larger.
         user: the id of the sender; None for the node itself.
         touches: whether it counts as a use of its keys, which protects them from eviction.
+        reader: the tracker for which `KeysTracked` reports its keys; 0 for none.
     """
 
     command: Command
@@ -26,6 +30,22 @@ class Query(msgspec.Struct, frozen=True, gc=False):
     max_reply_bytes: int = 32 * 1024 * 1024
     user: str | None = None
     touches: bool = False
+    reader: int = 0
+
+
+class TransactionQuery(Query, frozen=True):
+    """A transaction without writes. Its `arguments` only name the keys whose values it returns.
+
+    Attributes:
+        transaction: encoded as for the log.
+    """
+
+    transaction: bytes = b""
+
+
+def is_too_long(result: Reply) -> bool:
+    """Whether a read was refused because of its `max_reply_bytes`."""
+    return type(result) is ErrorReply and result.text.startswith(REPLY_TOO_LONG)
 
 
 class Figures(msgspec.Struct, frozen=True):

@@ -66,7 +66,7 @@ def is_outdated(watched: list[Watched], keyspace: Keyspace) -> bool:
 
 
 class Execution:
-    """The commands of one transaction. The keyspace is recording.
+    """The commands of one transaction. If it has writes, the keyspace is recording.
 
     Args:
         max_reply_bytes: a command fails if the replies would have more together. Errors cannot be
@@ -78,14 +78,16 @@ class Execution:
         self._reply_bytes = 0
         self._last_error = ErrorReply("ERR")
 
-    def execute(self, context: Context, arguments: list[bytes]) -> Reply:
-        """Executes the next command, and returns its reply or its error.
+    def execute(self, context: Context, arguments: list[bytes], reader: int) -> Reply:
+        """Executes the next command, and returns its reply or its error. See `Query.reader`.
 
         Raises:
             CommandError: the transaction has to be undone.
         """
         command = TRANSACTED[arguments[0]]
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
+        if reader:
+            command.track_keys(context, arguments, reader)
         context.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
         try:
             reply = self._run(context, command, arguments)

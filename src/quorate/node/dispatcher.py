@@ -28,6 +28,8 @@ from quorate.node.parsing.transaction_limits import check_queued
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving.shedding import LOADING, Shedding
+from quorate.node.tracking.marking import marked
+from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.wire.resp_reply import encode_error
 
@@ -54,10 +56,11 @@ class Dispatcher:
         backups: Backups,
         memory: ClientMemory,
         connections: dict[int, Connection],
+        trackers: Trackers,
     ) -> None:
         self._node = node
         self._gateway = GatewayParts(
-            parser, authorizer, backups, pending.slow_writes, memory, connections
+            parser, authorizer, backups, pending.slow_writes, memory, connections, trackers=trackers
         )
         self.killed = self._gateway.killed
         self.retry_notice = RetryNotice()
@@ -98,6 +101,7 @@ class Dispatcher:
         if connection.id in self._long_requests:
             self._long_requests.pop(connection.id).cancel()
         self._monitors.remove(connection)
+        self._gateway.trackers.stop(connection)
         if connection.running[Write] and not connection.state.muted_requests:
             self._node.statistics.disconnects_during_write += 1
             self._audit += self.retry_notice.reply_lost(connection.addresses[0])
@@ -125,8 +129,11 @@ class Dispatcher:
                     connection.state
                 ):
                     self._authorizer.count_refusal(connection, now)  # limits a flood of `RESET`
-            if connection.state.muted_requests > 0:
-                connection.state.muted_requests -= 1
+            state = connection.state
+            if state.muted_requests > 0:
+                state.muted_requests -= 1
+            if state.tracker is not None:
+                state.tracker.end_command(is_in_transaction=state.transactions.queue is not None)
         if self._monitors.count:
             self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
@@ -257,7 +264,12 @@ class Dispatcher:
                 barrier = Barrier(request)
         if barrier is not None and barrier.finish is not None:
             self._pending.begin_chunk()  # so that it gets a slot of its own
+        tracker = connection.state.tracker
+        if tracker is not None:
+            request = marked(request, command, tracker)
         slot = self._pending.add(connection, request, size=size, now=now)
+        if tracker is not None and isinstance(request, SessionOperation) and tracker.tracks_reads:
+            self._gateway.trackers.invalidate_all(tracker)  # its reply may be an old, stored one
         slot.measure(command, arguments, size)
         if barrier is not None:
             finish = barrier.finish

@@ -19,6 +19,7 @@ from quorate.node.backups import Backups
 from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.commands.context import NodeParts
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.ids import first_connection_id
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Request
 from quorate.node.connections.stalled import stalled_connections
@@ -35,6 +36,7 @@ from quorate.node.requests.read_queue import ReadQueue
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.requests.user_reads import UserReads
 from quorate.node.responder import Responder
+from quorate.node.tracking.trackers import Trackers
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.raft.deadlines import earliest
@@ -61,6 +63,7 @@ class Gateway:
         meter: measures the node's commands.
         interest: the keys on which its clients depend.
         node_writes: takes the writes of the node that are never abandoned.
+        trackers: the connections with `CLIENT TRACKING`.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -85,7 +88,8 @@ class Gateway:
         self._pushes = self._memory.pushes
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # those that can make progress now
-        self._connection_ids = count(1)
+        self.trackers = Trackers(self._connections, self.interest, limits.tracking_bytes)
+        self._connection_ids = count(first_connection_id(replica.raft.me))
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
@@ -116,6 +120,7 @@ class Gateway:
             backups=self._backups,
             memory=self._memory,
             connections=self._connections,
+            trackers=self.trackers,
         )
         self._responder = Responder(
             self._active,
@@ -218,9 +223,8 @@ class Gateway:
         The client has closed its side, or the node reads no more: it stops, or sheds the client.
         """
         connection = self._connections.get(connection_id)
-        if connection is not None and connection.final_reply is None:
-            connection.final_reply = b""
-            connection.activate()
+        if connection is not None:
+            connection.finish()
 
     def client_unsent(self, connection_id: int, size: int, now: int) -> None:
         """Reports how many bytes of replies the client's socket has not taken.
@@ -393,8 +397,9 @@ class Gateway:
         else:
             self._pending.take_report(report, now)
 
-    def machine_replaced(self, now: int) -> None:
+    def machine_replaced(self, now: int) -> None:  # noqa: ARG002 - for the subscribers
         """Handles the first machine, or one from a snapshot: events before it may be missing."""
+        self.trackers.finish_all()
 
     def work_measured(self, event: WorkMeasured) -> None:
         """Updates the estimated cost of a write that may be slow."""
@@ -439,6 +444,8 @@ class Gateway:
         dispatcher = self._dispatcher
         if self._monitors.count:
             dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
+        if self.trackers.is_used:
+            self.trackers.advance(can_serve=refusal is None and not self.shedding.obstacle)
         if self._is_quiet(now, can_submit=can_submit):
             return False
         if self._memory.is_at_a_limit:
@@ -471,6 +478,7 @@ class Gateway:
             self._active
             or self._reporter.is_paused
             or self._reads.needs_state
+            or (self.trackers.is_used and self.trackers.needs_turn)
             or self._dispatcher.has_effects
             or self._pushes.has_overflowed
             or ((self._reads.wanting_room or self._pushes.due) and self._memory.has_room_next_turn)

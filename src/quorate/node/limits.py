@@ -56,6 +56,8 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
             buffers a few megabytes, so a client that reads less than about 2 MB/s may seem stalled.
         node_spool_bytes: size of the file for pipelines whose clients send without reading
             (`--max-spool-bytes`). Up to a quarter of `node_output_bytes` more is kept in memory.
+        tracking_bytes: memory of the keys that `CLIENT TRACKING` remembers. Beyond it, the oldest
+            ones are invalidated.
         own_window: writes of plain connections in flight; further ones wait. Writes that arrive
             together may exceed it.
         retry_delay_us: pause before a refused write is submitted again.
@@ -96,6 +98,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     node_incomplete_bytes: int = 64 * 1024 * 1024
     stalled_client_us: int = 2_000_000
     node_spool_bytes: int = 4 * 1024 * 1024 * 1024
+    tracking_bytes: int = 256 * 1024 * 1024
     own_window: int = 32_768
     retry_delay_us: int = 20_000
     session_keepalive_us: int = 300_000_000

@@ -97,6 +97,7 @@ class MemoryPlan:
             node_pending_bytes=min(limits.node_pending_bytes, buffer),
             node_push_bytes=min(limits.node_push_bytes, self._shared // 12),
             unchecked_request_bytes=min(limits.unchecked_request_bytes, unchecked),
+            tracking_bytes=min(limits.tracking_bytes, self._shared // 16),
         )
         value_bytes, connections = limits.max_large_value_bytes, limits.max_connections
         if "max_value_bytes" not in given:

@@ -15,7 +15,15 @@ from functools import partial
 import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
-from quorate.kv.data.events import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
+from quorate.kv.data.events import (
+    AllKeysChanged,
+    KeyChanged,
+    KeysRead,
+    KeysTracked,
+    ScriptLogged,
+    SettingsChanged,
+    WorkMeasured,
+)
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
@@ -336,15 +344,20 @@ class Node:
             replica.propose(now)
             if not (has_reads or replica.has_outcomes):
                 break
-        gateway.end_turn(clients, now)
-        self.meter.count_refusals(now)
-        if self.raft.leader is not None:
-            self.meter.note_leader(self.raft.current_term)
+        self._end_turn(clients, now)
         quarantine, self._unsaved_quarantine = self._unsaved_quarantine, None
         ready = replica.take_ready(now)
         if replica_reports:
             ready.messages.extend(replica_reports)
         return NodeReady(ready, clients, quarantine)
+
+    def _end_turn(self, clients: GatewayReady, now: int) -> None:
+        if self.gateway.trackers.is_used:
+            self._deliver_events(clients, now)  # of the reads that were just answered
+        self.gateway.end_turn(clients, now)
+        self.meter.count_refusals(now)
+        if self.raft.leader is not None:
+            self.meter.note_leader(self.raft.current_term)
 
     def _deliver_events(self, clients: GatewayReady, now: int) -> None:
         """Gives each event of the state machine to the part of this node that listens for it."""
@@ -359,6 +372,8 @@ class Node:
                 self.gateway.work_measured(event)
             elif isinstance(event, KeysRead):
                 self._cache.add_reads(event.key_hashes)
+            elif isinstance(event, (KeyChanged, KeysTracked, AllKeysChanged)):
+                self.gateway.trackers.take_event(event)
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):

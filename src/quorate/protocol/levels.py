@@ -63,6 +63,8 @@ class Since:
     """One entry changes any settings of the cluster together."""
     EVICTION: Final = 7
     """`maxmemory-policy` can evict keys, and nodes log which keys they have read."""
+    KEY_EVENTS: Final = 7
+    """`notify-keyspace-events` publishes the changes of keys."""
     REPLY_PARTS: Final = 7
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7

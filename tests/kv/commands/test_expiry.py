@@ -4,14 +4,8 @@ import pytest
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data import database as databases
-from quorate.kv.data.clock import Clock
-from quorate.kv.data.database import Database
-from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.hashed_dict import LAST_TAKEN
-from quorate.kv.data.journal import Journal
-from quorate.kv.data.keyspace import MAX_FREED
-from quorate.kv.data.ledger import Ledger
-from quorate.kv.data.notifier import Notifier
+from quorate.kv.data.keyspace import MAX_FREED, Keyspace
 from quorate.kv.table.context import Random
 from quorate.protocol.replies import OK, ErrorReply
 
@@ -127,8 +121,8 @@ def test_last_of_many_expired_keys_are_freed_a_few_at_a_time(server, monkeypatch
 
 @pytest.mark.parametrize("count", [500, 20_000])
 def test_random_key_among_many_expired_ones(count):
-    clock = Clock()
-    database = Database(clock, Ledger(), journal := Journal(), EventStream(journal), Notifier())
+    keyspace = Keyspace()
+    clock, database = keyspace.clock, keyspace.databases[0]
     for number in range(count):
         database.set(b"%d" % number, b"v", deadline_ms=1)
     database.set(b"stays", b"v")
@@ -212,9 +206,8 @@ def test_incrby_of_no_integer(server, value, increment, reply):
 
 
 def test_counts_of_a_database():
-    database = Database(
-        clock := Clock(), Ledger(), journal := Journal(), EventStream(journal), Notifier()
-    )
+    keyspace = Keyspace()
+    clock, database = keyspace.clock, keyspace.databases[0]
     assert database.counts() == (0, 0, 0)
     for number in range(100):
         database.set(b"%d" % number, b"v", None if number < 10 else 1000 + number)

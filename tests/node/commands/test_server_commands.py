@@ -44,7 +44,8 @@ def test_client_describes_itself(cluster, client):
 
 
 def test_reset_keeps_the_library(cluster, client):
-    assert fields(ask(cluster, cluster.followers[0].connect(), "CLIENT LIST ID 1"))["cmd"] == "NULL"
+    line = ask(cluster, cluster.followers[0].connect(), f"CLIENT LIST ID {client.id}")
+    assert fields(line)["cmd"] == "NULL"
     for line in ("CLIENT SETINFO LIB-NAME lib", "CLIENT SETNAME me", "RESET"):
         ask(cluster, client, line)
     described = fields(ask(cluster, client, "CLIENT INFO"))

@@ -68,7 +68,7 @@ class Replica:
     def __init__(self, world):
         self.world = world
         self.state = world.state
-        self.raft = None  # only logins ask it
+        self.raft = SimpleNamespace(me=1)  # only logins ask for more
         self.moved_at = None
         self.jobs = Jobs(None, SnapshotTaker(SnapshotSettings()))
 

@@ -244,6 +244,13 @@ def element(context: Context, key: bytes) -> Reply:
     return max(len(first), len(last), value.content_bytes // len(value))
 
 
+@INTERNAL.command("AUTHOR reader writer", "fast", "Sets both in `EventStream` for the next write.")
+def author(context: Context, reader: bytes, writer: bytes) -> Reply:
+    events = context.keyspace.events
+    events.reader, events.writer = int(reader), int(writer)
+    return OK
+
+
 @INTERNAL.command(
     "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
 )

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged, Published
+from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged, KeysTracked, Published
 from quorate.kv.data.journal import Journal
 
 
@@ -19,6 +19,7 @@ class KeyInterest:
     def __init__(self) -> None:
         self.is_active = False
         self._counts: dict[bytes | None, int] = {}
+        self._provisional: list[bytes] = []
 
     def __contains__(self, key: bytes) -> bool:
         return key in self._counts or None in self._counts
@@ -34,6 +35,16 @@ class KeyInterest:
             del self._counts[key]
             self.is_active = bool(self._counts)
 
+    def add_provisionally(self, keys: list[bytes]) -> None:
+        """Asks for keys until the node takes the events, and so can ask for them itself."""
+        self._provisional += keys
+        for key in keys:
+            self.add(key)
+
+    def remove_provisional(self) -> None:
+        while self._provisional:
+            self.remove(self._provisional.pop())
+
 
 class EventStream:
     """The events that the node has not taken yet.
@@ -42,12 +53,16 @@ class EventStream:
         has_listener: without one, no event is kept.
         interest: the keys that `key_changed` reports.
         held: the changes of the open recording, which `Keyspace` drops or releases.
+        reader: the tracker for which the present write reads; 0 for none.
+        writer: `KeyChanged.writer` for the present write.
     """
 
     def __init__(self, journal: Journal) -> None:
         self.has_listener = False
         self.interest = KeyInterest()
         self.held: list[Event] = []
+        self.reader = 0
+        self.writer = 0
         self._journal = journal
         self._ready: list[Event] = []
 
@@ -58,6 +73,11 @@ class EventStream:
         if self.has_listener:
             is_held = isinstance(event, Change) and self._journal.is_open
             (self.held if is_held else self._ready).append(event)
+
+    def add_unless_repeated(self, event: Event) -> None:
+        """Adds an event that is no `Change`, unless it equals the last one."""
+        if not self._ready or self._ready[-1] != event:
+            self.add(event)
 
     def add_message(self, message: Published) -> None:
         """Adds a message. One that is held back is counted, whether the node listens or not."""
@@ -70,12 +90,17 @@ class EventStream:
         if self.interest.is_active and key in self.interest:
             events = self.held if self._journal.is_open else self._ready
             last = events[-1] if events else None
-            if not (isinstance(last, KeyChanged) and last.key == key):
-                events.append(KeyChanged(key))
+            if not (
+                isinstance(last, KeyChanged) and last.key == key and last.writer == self.writer
+            ):
+                events.append(KeyChanged(key, self.writer))
+
+    def track_keys(self, keys: list[bytes], reader: int) -> None:
+        self.interest.add_provisionally(keys)
+        self._ready.append(KeysTracked(keys, reader))
 
     def all_keys_changed(self) -> None:
-        if self.interest.is_active:
-            self.add(AllKeysChanged())
+        self.add(AllKeysChanged())
 
     def release_held(self) -> None:
         self._ready += self.held
@@ -85,5 +110,6 @@ class EventStream:
         """Returns each event once. It may be called while an entry is paused."""
         if not self._ready:
             return ()
+        self.interest.remove_provisional()
         events, self._ready = self._ready, []
         return events

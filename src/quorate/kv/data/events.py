@@ -21,13 +21,31 @@ class Change(Event, frozen=True):
 
 
 class KeyChanged(Change, frozen=True):
-    """A key in the node's `KeyInterest` may have changed or expired, in any database."""
+    """A key in the node's `KeyInterest` may have changed or expired, in any database.
+
+    Attributes:
+        key: its name.
+        writer: the tracker that has made the change, if it needs no invalidation for it; else 0.
+    """
 
     key: bytes
+    writer: int = 0
+
+
+class KeysTracked(Event, frozen=True):
+    """A command of a client with `CLIENT TRACKING` has read keys. Later changes are reported.
+
+    Attributes:
+        keys: their names.
+        reader: the id of the client's tracker.
+    """
+
+    keys: list[bytes]
+    reader: int
 
 
 class AllKeysChanged(Change, frozen=True):
-    """A database was flushed or swapped while the node had an interest in any key."""
+    """A database was flushed or swapped."""
 
 
 class Published(Change, frozen=True):
@@ -47,6 +65,10 @@ class Published(Change, frozen=True):
     def size(self) -> int:
         """Its computed memory, in bytes. Level 7 fixes it."""
         return 200 + len(self.channel) + len(self.message) + sum(map(len, self.topics))
+
+
+class MessagesDropped(Event, frozen=True):
+    """Key-space events were not published, because that would have passed the ceiling on work."""
 
 
 class SettingsChanged(Change, frozen=True):

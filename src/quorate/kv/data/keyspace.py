@@ -18,6 +18,7 @@ from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.subscriber_counts import SubscriberCounts
 from quorate.kv.data.values import Changes
 from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError
+from quorate.kv.work import STEPS_PER_MS
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
@@ -99,13 +100,14 @@ class Keyspace:
         self._journal = Journal()
         self.events = EventStream(self._journal)
         self.publisher = Publisher(self.subscribers, self.events)
-        self.notifier = Notifier()
+        self.databases: list[Database] = []
+        self.notifier = Notifier(self.publisher, self.events, self.databases)
         self._recordings = 0
         self._old_size = 0
         self._old_next_ms = NEVER
         self._recorded_drops: list[Database] = []
         self._old_databases: list[tuple[Database, Changes]] = []
-        self.databases = [self._new_database() for _ in range(DATABASES)]
+        self.databases += [self._new_database() for _ in range(DATABASES)]
 
     def _new_database(self) -> Database:
         return Database(self.clock, self._ledger, self._journal, self.events, self.notifier)
@@ -120,7 +122,15 @@ class Keyspace:
             self._marks_reads = settings.evicts and policy.has_marks
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
+            self.resume_key_events()
             self.events.add(SettingsChanged(settings))
+
+    def suspend_key_events(self) -> None:
+        """Publishes no key-space events for now: a key that a snapshot restores is not new."""
+        self.notifier.configure(0, 0)
+
+    def resume_key_events(self) -> None:
+        self.notifier.configure(self.settings.key_events, self.max_work_ms * STEPS_PER_MS)
 
     @property
     def size(self) -> int:
@@ -228,7 +238,6 @@ class Keyspace:
         self._recordings += 1
         if self._recordings == 1:
             self._journal.is_open = True
-            self.must_undo = False
             self._old_size, self._old_next_ms = self._ledger.size, self.clock.next_ms
 
     def _record_databases(self) -> None:
@@ -252,6 +261,7 @@ class Keyspace:
         if self._recordings:
             return
         self._journal.close()
+        self.must_undo = False
         removed = self._journal.removed
         while removed:
             value = removed.pop()
@@ -275,6 +285,7 @@ class Keyspace:
 
     def enter(self, date_ms: int) -> None:
         """Sets the time of the next entry, and frees some of the keys that have expired."""
+        self.notifier.begin_entry()
         elapsed_ms = date_ms - self.clock.now_ms
         self.clock.now_ms = date_ms
         if date_ms < self.clock.next_ms or elapsed_ms <= 0:

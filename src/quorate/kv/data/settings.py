@@ -53,6 +53,7 @@ class ClusterSettings(
         eviction_policy: which keys make room at `max_memory`.
         max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
         compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
+        key_events: the key-space events that are published, as bits of `EventClass`.
     """
 
     max_memory: int = 0
@@ -62,6 +63,7 @@ class ClusterSettings(
     eviction_policy: EvictionPolicy = EvictionPolicy.NO_EVICTION
     max_work_ms: int = DEFAULT_MAX_WORK_MS
     compare_period_s: int = 3600
+    key_events: int = 0
 
     # These only tune Redis. They are kept for programs that set them and read them back.
     maxmemory_samples: int = 5

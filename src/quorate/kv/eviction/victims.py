@@ -141,7 +141,11 @@ class Victims:
     def _remove(self, database: Database, key: bytes) -> None:
         keyspace, size = self._keyspace, database.size
         self._marks.clear(crc32(key))
-        if database.delete(key):  # a page may have been read before its key was evicted
+        events = keyspace.events
+        writer, events.writer = events.writer, 0  # the write's own client does not know of this
+        existed = database.delete(key)  # a page may have been read before its key was evicted
+        events.writer = writer
+        if existed:
             keyspace.counts.evicted += 1
             if keyspace.notifier.classes:
                 self.steps += _EVENT_STEPS

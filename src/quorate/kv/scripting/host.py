@@ -223,6 +223,8 @@ class ScriptHost:
         context = self._context
         context.database = context.keyspace.databases[self._database]
         context.position += _NEXT_POSITION
+        if context.keyspace.events.reader:
+            command.track_keys(context, arguments, context.keyspace.events.reader)
         if self._old_budget is None:
             reply = self._execute_counted(command, arguments)
         else:

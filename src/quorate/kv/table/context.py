@@ -15,7 +15,7 @@ from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 STEPS_PER_PAUSE: Final = 5_000
-_EVENT_STEPS: Final = 30
+_EVENT_STEPS: Final = 10
 _LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 CollectionT = TypeVar("CollectionT", bound=Collection)
 _MASK = 2**64 - 1
@@ -183,10 +183,10 @@ class Context:
         """
         notifier = self.keyspace.notifier
         if notifier.classes:
-            self.steps += _EVENT_STEPS + len(key) // COPIED_PER_STEP
             notifier.notify(
                 event_class, event, key, self.database if database is None else database
             )
+            self.steps += _EVENT_STEPS + len(key) // COPIED_PER_STEP + notifier.take_steps()
 
     def notify_removal(self, event_class: int, event: bytes, key: bytes, value: Collection) -> None:
         """Reports that members were removed from a collection, and `del` if none is left."""

@@ -29,7 +29,7 @@ from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
-from quorate.slices import PART_ITEMS, pause_point
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 _USE_STEPS: Final = 8
 _USES_PER_PAUSE: Final = 128
@@ -262,6 +262,17 @@ class Command(Definition):
                 if number % _USES_PER_PAUSE == 0:
                     pause_point()
         return hashes
+
+    def track_keys(self, context: Context, arguments: list[bytes], reader: int) -> None:
+        """Reports the keys of a call to a tracker (`KeysTracked`), if this command only reads."""
+        if self.is_write or "readonly" not in self.flags:
+            return
+        try:
+            used = self.used_keys(arguments)
+        except CommandError:
+            return  # the call fails too
+        for part in in_parts(used):
+            context.keyspace.events.track_keys([key for key, _ in part], reader)
 
     def execute_in_entry(self, context: Context, arguments: list[bytes]) -> Reply:
         """Does what `execute` does, and notes the work for the node's estimates."""

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from quorate.kv.data.notifier import parse_classes, show_classes
 from quorate.kv.data.settings import ClusterSettings, EvictionPolicy
 from quorate.kv.errors import CommandError
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
@@ -113,6 +114,9 @@ CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
     "lazyfree-lazy-server-del": _unused_switch("lazyfree_lazy_server_del"),
     "lazyfree-lazy-user-del": _unused_switch("lazyfree_lazy_user_del"),
     "lazyfree-lazy-user-flush": _unused_switch("lazyfree_lazy_user_flush"),
+    "notify-keyspace-events": ClusterSetting(
+        "key_events", Since.KEY_EVENTS, parse_classes, show_classes, is_shown_earlier=True
+    ),
 }
 
 

@@ -5,6 +5,7 @@ from functools import partial
 
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import Subcommands
+from quorate.node.commands import tracking
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name
@@ -27,6 +28,8 @@ _TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
     subcommands=_CLIENT,
 )
 def client(context: NodeContext, *arguments: bytes) -> Reply:
+    if context.state.tracker is not None and not context.is_queued:
+        context.state.tracker.keep_caching()
     return _CLIENT.execute(context, arguments)
 
 
@@ -144,6 +147,21 @@ def setinfo(context: NodeContext, option: bytes, value: bytes) -> Reply:
 def setname(context: NodeContext, name: bytes) -> Reply:
     context.state.name = connection_name(name)
     return OK
+
+
+_CLIENT.define(
+    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
+    "Report changes of the keys that this connection may have cached.",
+)(tracking.tracking)
+_CLIENT.define("CACHING (YES|NO)", "Track the keys of the next command, or do not.")(
+    tracking.caching
+)
+_CLIENT.define("GETREDIR", "Return the ID of the connection that gets the invalidations.")(
+    tracking.getredir
+)
+_CLIENT.define("TRACKINGINFO", "Return the tracking options of this connection.")(
+    tracking.trackinginfo
+)
 
 
 @_CLIENT.define("NO-TOUCH (ON|OFF)", "Let reads of this connection not protect keys from eviction.")

@@ -13,7 +13,6 @@ from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import Write
-from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
@@ -36,6 +35,7 @@ _RANGES = {
     "latency-monitor-threshold": (0, MAX_INTEGER),
     "slowlog-log-slower-than": (-1, MAX_INTEGER),
     "slowlog-max-len": (0, MAX_SLOW_LOG_LENGTH),
+    "tracking-table-max-keys": (0, MAX_INTEGER),
 }
 """The settings of one node, with their minimum and maximum. A change lasts until it stops."""
 
@@ -88,12 +88,12 @@ def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
         raise _CONFIG.refusal(WRONG_NUMBER, b"SET")
     of_cluster, of_node = _parse_changes(context, pairs)
     if not of_cluster:
-        _set_on_node(context.node.meter, of_node)
+        _set_on_node(context, of_node)
         return OK
 
     def finish(slot: ReplySlot, _now: int) -> None:
         if slot.reply is not None and not slot.reply.startswith(b"-"):
-            _set_on_node(context.node.meter, of_node)
+            _set_on_node(context, of_node)
 
     user = context.state.user
     change = (
@@ -139,7 +139,6 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "latency-tracking": "yes",
         "latency-tracking-info-percentiles": "50 99 99.9",
         "maxclients": str(limits.max_connections),
-        "notify-keyspace-events": "",
         "port": str(info.client_port),
         "proto-max-bulk-len": str(longest),
         "requirepass": "",
@@ -148,6 +147,7 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "slowlog-max-len": str(meter.slow_log.max_length),
         "stop-writes-on-bgsave-error": "no",
         "timeout": "0",
+        "tracking-table-max-keys": str(context.gateway.trackers.keys.max_keys),
         "unixsocket": info.unix_socket,
     }
     return dict(sorted((settings | shown_settings(figures.settings, level)).items()))
@@ -189,8 +189,10 @@ def _parse(name: str, parse: Callable[[bytes], ValueT], text: bytes) -> ValueT:
         raise _set_failed(name, error.text) from None
 
 
-def _set_on_node(meter: Meter, numbers: dict[str, int]) -> None:
-    slow_log, events = meter.slow_log, meter.events
+def _set_on_node(context: NodeContext, numbers: dict[str, int]) -> None:
+    slow_log, events = context.node.meter.slow_log, context.node.meter.events
+    tracked = context.gateway.trackers.keys
+    tracked.max_keys = numbers.get("tracking-table-max-keys", tracked.max_keys)
     events.threshold_ms = numbers.get("latency-monitor-threshold", events.threshold_ms)
     slow_log.threshold_us = numbers.get("slowlog-log-slower-than", slow_log.threshold_us)
     slow_log.resize(numbers.get("slowlog-max-len", slow_log.max_length))

@@ -45,6 +45,7 @@ def select(context: NodeContext, index: bytes) -> Reply:
 )
 def reset(context: NodeContext) -> Reply:
     context.node.meter.monitors.remove(context.connection)
+    context.gateway.trackers.stop(context.connection)
     old, new = context.state, ConnectionState()
     new.library, new.library_version = old.library, old.library_version
     context.connection.state = new

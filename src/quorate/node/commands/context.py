@@ -24,6 +24,7 @@ from quorate.node.monitoring.sources import Sources
 from quorate.node.parsing.definition import CommandResult, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.requests.slow_writes import SlowWrites
+from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics
@@ -90,6 +91,8 @@ class GatewayParts:
         slow_writes: SlowWrites,
         memory: ClientMemory,
         connections: dict[int, Connection],
+        *,
+        trackers: Trackers,
     ) -> None:
         self.parser = parser
         self.authorizer = authorizer
@@ -97,6 +100,7 @@ class GatewayParts:
         self.slow_writes = slow_writes
         self.memory = memory
         self.connections = connections
+        self.trackers = trackers
         self.long_requests: dict[int, RequestJob] = {}
         self.killed: list[int] = []
         self.audit: list[str] = []
@@ -166,6 +170,7 @@ class NodeContext:
             statistics=node.statistics,
             meter=node.meter,
             client_memory=self.gateway.memory,
+            trackers=self.gateway.trackers,
             taker=node.replica.taker,
             sessions=node.replica.state.sessions,
             now=self.now,

@@ -1,8 +1,9 @@
 """`MULTI`, `EXEC` and `WATCH`. `connections.transactions` keeps what they have set.
 
-Only the log decides whether a transaction is executed. So its commands about the connection or the
-node, such as `SELECT`, `CLIENT` and `INFO`, wait for the reply to `EXEC`. The log has a `PING` in
-place of each. The node executes the command afterwards, and puts its reply in place of the `PONG`.
+A transaction of reads alone is a read. For any other, only the log decides whether it is executed.
+So its commands about the connection or the node, such as `SELECT`, `CLIENT` and `INFO`, wait for
+the reply to `EXEC`. The log has a `PING` in place of each. The node executes the command
+afterwards, and puts its reply in place of the `PONG`.
 """
 
 from typing import cast
@@ -58,6 +59,10 @@ def exec_(context: NodeContext) -> CommandResult:
         return ErrorReply("EXECABORT", failure)
     if not queue.calls.count and not watched:
         return []
+    is_read = not queue.calls.has_write and not queue.has_local_part
+    if is_read and context.level >= Since.LONG_TRANSACTIONS:  # earlier levels have other limits
+        state, limit = context.state, context.parser.max_reply_bytes
+        return queue.calls.read(state.user, watched, limit, touches=state.touches)
     write = queue.calls.write(context.state.user, watched)
     if not queue.has_local_part:
         return write

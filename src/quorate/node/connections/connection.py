@@ -163,7 +163,7 @@ class Connection:
     """What a node knows of one client.
 
     Attributes:
-        id: number of the connection at this node, never reused.
+        id: never reused while the node runs; see the module `ids`.
         addresses: the client's address, and the local address that it connected to. Both are
             `PATH:0` on a Unix socket.
         descriptor: the file descriptor of its socket; -1 if it has none.
@@ -340,6 +340,14 @@ class Connection:
     def has_unanswered(self) -> bool:
         """Whether a request that was taken from `unread` has no reply yet."""
         return any(slot.reply is None and slot.kind is not Push for slot in reversed(self._slots))
+
+    @property
+    def last_awaited_slot(self) -> ReplySlot | None:
+        """The newest slot without a reply that a push would not overtake."""
+        for slot in reversed(self._slots):
+            if slot.reply is None and slot.kind is not Push and not slot.is_unconfirmed_read:
+                return slot
+        return None
 
     @property
     def has_replies_under_way(self) -> bool:
@@ -602,6 +610,12 @@ class Connection:
             pushes.schedule(self.id)
 
     # ------------------------------------------------------------------ the end
+
+    def finish(self) -> None:
+        """Takes no more input, and ends the connection when everything is answered."""
+        if self.final_reply is None:
+            self.final_reply = b""
+            self.activate()
 
     def slots_not_running(self) -> list[ReplySlot]:
         """Returns the slots that no later event would release after a disconnect."""

@@ -40,7 +40,7 @@ def describe_client(client: Connection, now: int) -> str:
         "events": "r" * (not client.closing) + "w" * (not client.is_writable),
         "cmd": client.command_name or "NULL",
         "user": state.user_name.decode(errors="replace"),
-        "redir": -1,
+        "redir": -1 if state.tracker is None else state.tracker.options.redirect,
         "resp": state.protocol,
         "lib-name": state.library.decode(),
         "lib-ver": state.library_version.decode(),
@@ -50,10 +50,13 @@ def describe_client(client: Connection, now: int) -> str:
 
 def _flags(client: Connection) -> str:
     """Returns the letters of Redis, in its order."""
-    state = client.state
+    state, tracker = client.state, client.state.tracker
     flags = {
         "O": state.is_monitor,
         "x": state.transactions.queue is not None,
+        "t": tracker is not None,
+        "R": tracker is not None and tracker.is_redirect_broken,
+        "B": tracker is not None and tracker.options.is_broadcast,
         "c": client.closing,
         "U": bool(unix_path(client.addresses[0])),
     }

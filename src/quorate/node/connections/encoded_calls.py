@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
-from quorate.kv.query import Query
+from quorate.kv.query import Query, TransactionQuery
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.connections.reply_estimates import (
     MAX_MEASURED_KEYS,
@@ -17,11 +17,13 @@ from quorate.node.connections.reply_estimates import (
     estimate_of_keys,
 )
 from quorate.node.connections.request_sizes import PART_ARGUMENTS
-from quorate.node.connections.requests import Write
+from quorate.node.connections.requests import EMPTY_QUERY, Read, Write
 from quorate.slices import in_parts
 
 _MAX_COST_KEYS: Final = 256
 """This many calls that may take long are a slow write anyway."""
+_QUICK_READ_BYTES: Final = 4096
+"""A longer transaction of reads runs in slices."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
 
@@ -31,10 +33,13 @@ class EncodedCalls:
 
     Attributes:
         count: the number of calls; read-only.
+        has_write: whether one of them goes through the log; read-only.
     """
 
     def __init__(self) -> None:
         self.count = 0
+        self.has_write = False
+        self._may_take_long = False
         self._encoded = bytearray()
         self._cost_keys: list[int] = []
         self._answered: dict[int, list[bytes]] = {}  # keys by database, in order of first use
@@ -59,6 +64,8 @@ class EncodedCalls:
             self._encoded += _encoder.encode((database, []))[:-1]
             _append_arguments(self._encoded, arguments)
         command = TRANSACTED[arguments[0]]
+        self.has_write |= command.is_write
+        self._may_take_long |= command.may_take_long
         if len(self._cost_keys) < _MAX_COST_KEYS:
             self._cost_keys += command.cost_keys(arguments)
         answered = self._answered.setdefault(database, [])
@@ -70,12 +77,33 @@ class EncodedCalls:
 
     def write(self, user: str, watched: list[Watched]) -> Write:
         """Returns the write. Its `returned` covers the database of the first call."""
-        head = encode_request(LoggedTransaction(user, watched, []))[:-1]
-        command = b"".join([head, _array_header(self.count), self._encoded])
+        command = self._transaction(user, watched)
         first = next(iter(self._answered), 0)
         return Write(
             command, estimate_of_keys(self._answered.get(first, []), first), tuple(self._cost_keys)
         )
+
+    def read(
+        self, user: str, watched: list[Watched], max_reply_bytes: int, *, touches: bool
+    ) -> Read:
+        """Returns the read for calls without a write, all in one database."""
+        encoded = self._transaction(user, watched)
+        database = next(iter(self._answered), 0)
+        arguments = [b"EXEC", *self._answered.get(database, [])]
+        query = TransactionQuery(
+            EMPTY_QUERY.command,
+            arguments,
+            database,
+            max_reply_bytes,
+            user,
+            touches,
+            transaction=encoded,
+        )
+        return Read(query, may_take_long=self._may_take_long or len(encoded) > _QUICK_READ_BYTES)
+
+    def _transaction(self, user: str, watched: list[Watched]) -> bytes:
+        head = encode_request(LoggedTransaction(user, watched, []))[:-1]
+        return b"".join([head, _array_header(self.count), self._encoded])
 
     def estimates_in_other_databases(self) -> list[Query]:
         """Returns the queries that estimate the replies from all databases except the first."""

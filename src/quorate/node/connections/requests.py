@@ -55,11 +55,13 @@ class Write(msgspec.Struct, frozen=True, gc=False):
         command: the write, encoded for the state machine.
         returned: if the reply is a stored value, a query for the length of that value.
         cost_keys: identify the calls in it that may take long, for `SlowWrites`.
+        author: a query that runs right before this node applies it, and names its tracker.
     """
 
     command: bytes
     returned: Query | None = None
     cost_keys: tuple[int, ...] = ()
+    author: Query | None = None
 
 
 class SessionOperation(msgspec.Struct, frozen=True, gc=False):

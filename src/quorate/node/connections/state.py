@@ -8,6 +8,7 @@ refused, until the client ends that state.
 
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
 from quorate.kv.errors import CommandError
+from quorate.node.connections.tracker import Tracker
 from quorate.node.connections.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
 
@@ -56,6 +57,7 @@ class ConnectionState:
         is_subscribed: whether it has a confirmed subscription.
         subscriptions: how many it has, by kind of topic; None until it subscribes.
         touches: whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`.
+        tracker: None unless `CLIENT TRACKING` is on.
     """
 
     def __init__(self) -> None:
@@ -73,6 +75,7 @@ class ConnectionState:
         self.is_subscribed = False
         self.subscriptions: dict[bytes, int] | None = None
         self.touches = True
+        self.tracker: Tracker | None = None
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""

@@ -88,6 +88,35 @@ METRICS = (
         info="clients.connected_clients",
     ),
     Metric(
+        "quorate_tracking_clients",
+        "Connections with CLIENT TRACKING.",
+        lambda node: len(node.trackers),
+        info="clients.tracking_clients",
+    ),
+    Metric(
+        "quorate_tracking_keys",
+        "Keys that clients may have cached.",
+        lambda node: len(node.trackers.keys),
+        info="stats.tracking_total_keys",
+    ),
+    Metric(
+        "quorate_tracking_items",
+        "Pairs of such a key and a client.",
+        lambda node: node.trackers.keys.items,
+        info="stats.tracking_total_items",
+    ),
+    Metric(
+        "quorate_tracking_bytes",
+        "Memory of the table of tracked keys.",
+        lambda node: node.trackers.keys.size,
+    ),
+    Metric(
+        "quorate_tracking_prefixes",
+        "Prefixes that clients track in broadcast mode.",
+        lambda node: len(node.trackers.prefixes),
+        info="stats.tracking_total_prefixes",
+    ),
+    Metric(
         "quorate_monitors",
         "Clients that have sent MONITOR. They slow the node down.",
         lambda node: node.meter.monitors.count,

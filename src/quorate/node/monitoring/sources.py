@@ -7,6 +7,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView
+from quorate.node.tracking.trackers import Trackers
 from quorate.protocol.status import NodeInfo, NodeStatus, Statistics
 from quorate.replica.snapshot_taker import SnapshotTaker
 
@@ -29,6 +30,7 @@ class Sources(NamedTuple):
     statistics: Statistics
     meter: Meter
     client_memory: ClientMemory
+    trackers: Trackers
     taker: SnapshotTaker
     sessions: int
     now: int

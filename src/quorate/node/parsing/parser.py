@@ -38,6 +38,7 @@ class Parser:
         level: the cluster's feature level; read-only.
         commands: the commands of that level, by name in capitals; read-only.
         large_limits: what clients may send beyond the limits of level 1; read-only.
+        max_reply_bytes: the limit on the reply to a read; read-only.
     """
 
     def __init__(self, table: CommandTable, limits: NodeLimits) -> None:
@@ -58,7 +59,7 @@ class Parser:
             limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
         )
         self._shortest_limit = min(limits.max_key_bytes, self._max_value_bytes)
-        self._max_reply_bytes = limits.max_reply_bytes
+        self.max_reply_bytes = limits.max_reply_bytes
         self.large_limits: LargeRequestLimits | None = None
         if level >= Since.LARGE_VALUES:
             self.large_limits = msgspec.structs.replace(
@@ -72,7 +73,7 @@ class Parser:
             )
             # What one command has written, another one can read.
             most = limits.large_request.max_request_bytes
-            self._max_reply_bytes = max(limits.max_reply_bytes, most)
+            self.max_reply_bytes = max(limits.max_reply_bytes, most)
 
     # ------------------------------------------------------------------ definitions
 
@@ -134,7 +135,7 @@ class Parser:
             self.check_sizes(command, arguments)
         if not command.is_write:
             query = Query(
-                command, arguments, database, self._max_reply_bytes, state.user, state.touches
+                command, arguments, database, self.max_reply_bytes, state.user, state.touches
             )
             return Read(
                 query, may_take_long=command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
@@ -154,7 +155,7 @@ class Parser:
             command,
             arguments,
             self.database(state),
-            self._max_reply_bytes,
+            self.max_reply_bytes,
             state.user,
             state.touches,
         )

@@ -191,6 +191,7 @@ class PendingRequests:
             not isinstance(request, Write)
             or request.cost_keys
             or slot is not connection.last_slot
+            or request.author != before.author
             or slot.is_muted != bool(connection.state.muted_requests)
             or slot.size + size > MAX_JOINED_BYTES
         ):
@@ -207,6 +208,8 @@ class PendingRequests:
             self.unanswered[slot] = write = PendingWrite(slot, [request.command])
             self._own_session.add(write)
             self._joinable = write
+            if request.author is not None:
+                self._reads_with_writes.add_author(write, request.author)
         elif type(request) is Read:
             ticket = next(self._tickets)
             self.unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)

@@ -8,11 +8,13 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.kv.query import Query
+from msgspec.structs import replace
+
+from quorate.kv.query import Query, is_too_long
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Read
-from quorate.protocol.replies import ErrorReply, Reply
+from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply
 
@@ -115,16 +117,8 @@ class ReadQueue:
         """Answers a quick read; returns False if it is a long one, because its reply is large."""
         query: object = read.query  # an embedded machine has queries of its own
         if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
-            limited = Query(
-                query.command,
-                query.arguments,
-                query.database,
-                QUICK_REPLY_BYTES,
-                query.user,
-                query.touches,
-            )
-            result = self._replica.query(limited)
-            if type(result) is ErrorReply and result.text.startswith("reply exceeds"):
+            result = self._replica.query(replace(query, max_reply_bytes=QUICK_REPLY_BYTES))
+            if is_too_long(result):
                 slot.read = Read(query, read.reply, may_take_long=True)
                 return False
         else:

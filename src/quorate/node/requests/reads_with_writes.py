@@ -7,8 +7,9 @@ all earlier writes are answered.
 """
 
 from itertools import islice
+from typing import Final
 
-from quorate.kv.query import Query, read
+from quorate.kv.query import Query, TransactionQuery, read
 from quorate.kv.table.definition import Returns
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.requests import Read
@@ -16,6 +17,8 @@ from quorate.node.limits import NodeLimits
 from quorate.node.requests.records import PendingRead, PendingWrite
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
+
+_NO_TICKET: Final = -1
 
 
 class ReadsWithWrites:
@@ -62,18 +65,31 @@ class ReadsWithWrites:
         """Adds the reads before a write that was not submitted yet."""
         self._unsubmitted[write] = reads
 
+    def add_author(self, write: PendingWrite, author: Query) -> None:
+        """Lets a query without a reply run before each command of a write, after its reads."""
+        write.author = author
+        self._unsubmitted[write] = []
+
     def submit(self, writes: tuple[PendingWrite, ...], session: int) -> None:
         """Requests the reads before these writes, which are submitted next."""
         if not self._unsubmitted:
             return
         self._session = session
         for write in writes:
-            for pending in self._unsubmitted.pop(write, ()):
+            reads = self._unsubmitted.pop(write, None)
+            if reads is None:
+                continue
+            for pending in reads:
                 self._submitted[pending.ticket] = pending
                 query = pending.read.query
                 self._replica.read_before_write(
                     pending.ticket, query, session=session, seq=write.seq
                 )
+            if write.author is not None:
+                for seq in range(write.seq, write.seq + len(write.commands)):
+                    self._replica.read_before_write(
+                        _NO_TICKET, write.author, session=session, seq=seq
+                    )
 
     def take_lost(self, session: int | None) -> list[PendingRead]:
         """Returns the reads before writes of an earlier session, which get no answer."""
@@ -93,7 +109,9 @@ class ReadsWithWrites:
 
     def _longest_reply(self, query: object, connection: Connection) -> int:
         """Returns an upper bound for the size of the values after the preceding writes."""
-        if not isinstance(query, Query) or query.command.returns is not Returns.VALUES:
+        if not isinstance(query, Query):
+            return 0
+        if query.command.returns is not Returns.VALUES and not isinstance(query, TransactionQuery):
             return 0
         keys = query.arguments[1:]
         lengths = [

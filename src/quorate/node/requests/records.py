@@ -1,5 +1,6 @@
 """What a node keeps about requests under way: records without logic."""
 
+from quorate.kv.query import Query
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import Read
 
@@ -13,9 +14,10 @@ class PendingWrite:
         seq: number of the first command in the session; 0 before it has one.
         submissions: how many submissions may have put the commands into a log.
         replies: the replies known so far, to the first commands.
+        author: the `Write.author` of all commands.
     """
 
-    __slots__ = ("commands", "replies", "seq", "slot", "submissions")
+    __slots__ = ("author", "commands", "replies", "seq", "slot", "submissions")
 
     def __init__(self, slot: ReplySlot, commands: list[bytes]) -> None:
         self.slot = slot
@@ -23,6 +25,7 @@ class PendingWrite:
         self.seq = 0
         self.submissions = 0
         self.replies: tuple[bytes, ...] = ()
+        self.author: Query | None = None
 
     @property
     def first_unanswered(self) -> int:

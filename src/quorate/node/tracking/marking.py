@@ -1,0 +1,30 @@
+"""Marks the requests of a tracker, so that the machine reports what they read and write.
+
+The machine reports reads (`KeysTracked`) in one order with the changes. So a key is tracked from
+the moment at which its reply is computed, wherever that happens: in a plain read, in a read that
+runs with a write, or in a script or transaction of the log. No mark reaches the log or another node.
+"""
+
+from msgspec.structs import replace
+
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.query import Query
+from quorate.kv.table.definition import Command, Definition
+from quorate.node.connections.requests import Read, Request, Write
+from quorate.node.connections.tracker import Tracker
+
+
+def marked(request: Request, command: Definition, tracker: Tracker) -> Request:
+    """Returns the request with the id of its tracker, as far as the options need it."""
+    reader = tracker.id if tracker.tracks_reads else 0
+    if isinstance(request, Read):
+        return replace(request, query=replace(request.query, reader=reader)) if reader else request
+    if not isinstance(request, Write):
+        return request
+    if isinstance(command, Command) and not command.is_scripting:
+        reader = 0  # as in Redis, a write tracks nothing, even if it answers with a value
+    writer = tracker.id if tracker.options.skips_own_writes else 0
+    if not reader and not writer:
+        return request
+    arguments = [b"AUTHOR", b"%d" % reader, b"%d" % writer]
+    return replace(request, author=Query(INTERNAL.commands[b"AUTHOR"], arguments))

@@ -1,0 +1,174 @@
+"""The trackers of one node: turns the machine's events about keys into invalidations."""
+
+from collections.abc import Iterable
+from itertools import count
+from typing import Final
+
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events import AllKeysChanged, KeyChanged, KeysTracked
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.tracker import Tracker, TrackingOptions
+from quorate.node.tracking.invalidations import Invalidation, InvalidationSender
+from quorate.node.tracking.key_table import KeyTable
+from quorate.node.tracking.prefix_table import PrefixTable
+
+_KEYS_PER_TURN: Final = 1_000
+"""This many keys are evicted or freed in a turn, and one more for each key that is added."""
+_EVERYTHING: Final = Invalidation(None)
+
+
+class Trackers:
+    """All tracking of one node. The attributes are read-only.
+
+    Args:
+        connections: all connections of the node, by id.
+        interest: gets the keys whose changes matter.
+        max_bytes: the limit on the memory of the table of keys.
+
+    Attributes:
+        keys: the keys that trackers have read.
+        prefixes: the prefixes of trackers in broadcast mode.
+        is_used: if not, `advance` has nothing to do.
+    """
+
+    def __init__(
+        self, connections: dict[int, Connection], interest: KeyInterest, max_bytes: int
+    ) -> None:
+        self.keys = KeyTable(interest, max_bytes)
+        self.prefixes = PrefixTable(interest)
+        self.is_used = False
+        self._connections = connections
+        self._sender = InvalidationSender(connections)
+        self._trackers: dict[int, Tracker] = {}
+        self._ids = count(1)
+        self._could_serve = False
+
+    def __len__(self) -> int:
+        return len(self._trackers)
+
+    # ------------------------------------------------------------------ connections
+
+    def start(
+        self, connection: Connection, options: TrackingOptions, prefixes: list[bytes]
+    ) -> None:
+        """Begins to track a connection, or changes its options and adds prefixes."""
+        tracker = connection.state.tracker
+        if tracker is None:
+            tracker = connection.state.tracker = Tracker(next(self._ids), connection.id)
+            self._trackers[tracker.id] = tracker
+        tracker.options, tracker.is_redirect_broken = options, False
+        for prefix in prefixes:
+            self.prefixes.add(tracker, prefix)
+        self.is_used = True
+
+    def stop(self, connection: Connection) -> None:
+        """Ends the tracking of a connection, if there is any."""
+        tracker, connection.state.tracker = connection.state.tracker, None
+        if tracker is not None:
+            del self._trackers[tracker.id]
+            self.prefixes.remove(tracker)
+            if not self._trackers:
+                self.keys.clear()
+
+    def finish_all(self) -> None:
+        """Ends all trackers' connections, and those that they redirect to, after their replies.
+
+        Call it when the node may miss a change. A client drops its cache with its connection.
+        """
+        for tracker in self._trackers.values():
+            for connection_id in (tracker.connection_id, tracker.options.redirect):
+                if connection_id in self._connections:
+                    self._connections[connection_id].finish()
+
+    def invalidate_all(self, tracker: Tracker) -> None:
+        """Empties a client's cache after its earlier replies, whose keys could not be tracked."""
+        self._sender.send(tracker, _EVERYTHING)
+
+    # ------------------------------------------------------------------ events of the machine
+
+    def take_event(self, event: KeyChanged | KeysTracked | AllKeysChanged) -> None:
+        if not self._trackers:
+            return
+        if isinstance(event, KeyChanged):
+            self._key_changed(event)
+        elif isinstance(event, KeysTracked):
+            self._add_keys(event)
+        else:
+            self._all_keys_changed()
+
+    def _add_keys(self, event: KeysTracked) -> None:
+        if event.reader in self._trackers:
+            for key in event.keys:
+                self.keys.add(key, event.reader)
+            self._evict(len(event.keys))
+            self.keys.free(len(event.keys))
+
+    def _key_changed(self, event: KeyChanged) -> None:
+        key, writer = event.key, event.writer
+        readers = self.keys.pop(key)
+        if writer in readers:
+            # It stays tracked, unlike in Redis: the client may now cache what it has written.
+            self.keys.add(key, writer)
+            readers = [reader for reader in readers if reader != writer]
+        if readers:
+            self._invalidate(key, readers)
+        self.prefixes.note_change(key, writer)
+
+    def _all_keys_changed(self) -> None:
+        self._broadcast()
+        self.keys.clear()
+        for tracker in self._trackers.values():
+            self.invalidate_all(tracker)
+
+    # ------------------------------------------------------------------ turns
+
+    @property
+    def needs_turn(self) -> bool:
+        """Whether `advance` has something to do at once."""
+        return (
+            self.keys.has_cleared_keys
+            or self.keys.is_over_limit
+            or self.prefixes.has_changes
+            or self._sender.can_release
+        )
+
+    def advance(self, *, can_serve: bool) -> None:
+        """Sends the invalidations that were collected or held, and shrinks the table of keys.
+
+        Args:
+            can_serve: if not, the node may be cut off from the changes. Trackers that begin in
+                that state can read nothing, so they may stay.
+        """
+        if self._could_serve and not can_serve:
+            self.finish_all()
+        self._could_serve = can_serve
+        self._broadcast()
+        self._evict(_KEYS_PER_TURN)
+        self.keys.free(_KEYS_PER_TURN)
+        self._sender.release_held()
+        self.is_used = bool(self._trackers) or self.needs_turn or self._sender.is_holding
+
+    def _broadcast(self) -> None:
+        for changed, trackers in self.prefixes.take_changes():
+            keys, writers = sorted(changed), set(changed.values())
+            shared = Invalidation(keys)
+            for tracker in trackers:
+                if tracker.id not in writers:
+                    self._sender.send(tracker, shared)
+                elif foreign := [key for key in keys if changed[key] != tracker.id]:
+                    self._sender.send(tracker, Invalidation(foreign))
+
+    def _evict(self, most: int) -> None:
+        """Invalidates the oldest keys while the table is over a limit."""
+        for _ in range(most):
+            if not self.keys.is_over_limit:
+                return
+            key = self.keys.oldest_key()
+            self._invalidate(key, self.keys.pop(key))
+
+    def _invalidate(self, key: bytes, readers: Iterable[int]) -> None:
+        invalidation = Invalidation([key])
+        for reader in readers:
+            tracker = self._trackers.get(reader)
+            if tracker is not None:
+                self._sender.send(tracker, invalidation)
