@@ -13,17 +13,17 @@ from quorate.protocol.replies import Reply
 from quorate.slices import in_parts
 
 _KEYS_PER_PAUSE: Final = 1_000
+_VALUES: Final = Returns.VALUES
 
 
 def count_hits(
     counts: KeyCounts, command: Command, arguments: list[bytes], reply: Reply, database: Database
 ) -> None:
     """Counts each key of a read that has just succeeded. It may pause."""
-    if command.returns is Returns.VALUES and len(arguments) == 2:  # the reply saves a look-up
-        if reply is None or (type(reply) is list and reply[0] is None):
-            counts.misses += 1
-        else:
-            counts.hits += 1
+    if type(reply) is bytes and command.returns is _VALUES:  # `GET`, whose reply saves a look-up
+        counts.hits += 1
+    elif reply is None and command.returns is _VALUES:
+        counts.misses += 1
     elif command.syntax.keys == (1, 1, 1):
         _count(counts, database, arguments[1])
     elif "readonly" in command.flags:

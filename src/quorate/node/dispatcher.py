@@ -185,7 +185,8 @@ class Dispatcher:
             self._queue(connection, queue, arguments, now)
             return
         command = connection.command = self._parser.find(arguments)
-        connection.command_name = command.name_of(arguments)
+        has_one_name = command.subcommands is None  # saves a call
+        connection.command_name = command.name if has_one_name else command.name_of(arguments)
         if not isinstance(command, Command):
             assert isinstance(command, NodeCommand)
             if self._admits(connection, command, arguments, now):

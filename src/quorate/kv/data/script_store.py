@@ -220,7 +220,7 @@ class ScriptStore:
             libraries=len(self.libraries),
             functions=len(self.functions),
             script_bytes=sum(cache.size for cache in self._caches),
-            library_bytes=sum(library.size for library in self.libraries.values()),
+            library_bytes=sum(len(library.source) for library in self.libraries.values()),
         )
 
     def saved(self) -> list[SavedScript | Library]:

@@ -13,18 +13,15 @@ _LONGEST_NAME = 16
 @INFORMATION.command("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
 def info(context: NodeContext, *names: bytes) -> Reply:
     wanted = {name[:_LONGEST_NAME].lower() for name in names} or {b"default"}
-    return "\r\n".join([_text(context, each) for each in SECTIONS if _is_wanted(each, wanted)])
+    sections = [section for section in SECTIONS if _is_wanted(section, wanted)]
+    texts = context.node.info_texts  # each is made at most once per turn
+    if missing := [section for section in sections if section.title not in texts]:
+        sources = context.sources()
+        texts.update({section.title: section.describe(sources) for section in missing})
+    return "\r\n".join([texts[section.title] for section in sections])
 
 
 def _is_wanted(section: InfoSection, wanted: set[bytes]) -> bool:
     if section.is_default and b"default" in wanted:
         return True
     return not wanted.isdisjoint((b"all", b"everything", section.title.lower().encode()))
-
-
-def _text(context: NodeContext, section: InfoSection) -> str:
-    """Returns the text of a section, which is made at most once per turn."""
-    texts = context.node.info_texts
-    if section.title not in texts:
-        texts[section.title] = section.describe(context.sources())
-    return texts[section.title]
