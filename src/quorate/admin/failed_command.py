@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.transactions import TRANSACTED
@@ -47,8 +48,10 @@ def _describe_command(command: bytes) -> str:
     write = decode_write(command)
     if isinstance(write, ShortWrite):
         write = as_request(write)
-    if isinstance(write, LoggedCommand):
+    if isinstance(write, LoggedCommand | Attempt):
         return f"{_name(write.arguments)}{_keys([write.arguments])} in database {write.database}"
+    if isinstance(write, PutBack):
+        return f"the return of popped elements to {_quoted(write.key)} in database {write.database}"
     if isinstance(write, LoggedTransaction):
         calls = [arguments for _, arguments in write.calls]
         names = _listed(dict.fromkeys(map(_name, calls)))

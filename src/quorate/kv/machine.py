@@ -12,7 +12,7 @@ from zlib import crc32
 
 import msgspec
 
-from quorate.kv import transactions
+from quorate.kv import blocking, transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, Users, UsersChanged
 from quorate.kv.catalogue import COMMANDS
@@ -29,6 +29,7 @@ from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.eviction.evictor import Evictor
 from quorate.kv.formats import short_writes
 from quorate.kv.formats import snapshot as sections
+from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import (
     DROPPED_REPLY,
     LONG_WRITE_BYTES,
@@ -211,6 +212,8 @@ class KeyValueMachine:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
         if isinstance(write, LongTransaction):
             return self._execute_transaction(write.user, write.watched, write, size)
+        if isinstance(write, (Attempt, PutBack)):
+            return self._serve_blocked(write, size)
         if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
             return self._change_users(write)
         if isinstance(write, (SetMaxMemory, ChangeSettings)):
@@ -233,6 +236,20 @@ class KeyValueMachine:
             return False
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True
+
+    def _serve_blocked(self, write: Attempt | PutBack, size: int) -> bytes:
+        if self._level < Since.BLOCKING or write.database >= DATABASES:
+            return MALFORMED_REPLY
+        if isinstance(write, PutBack):
+            return blocking.put_back(self._begin(write.database), write)
+        sources, reply = blocking.sources_of(write), b""
+        try:
+            reply = self._execute(LoggedCommand(write.database, write.user, write.arguments), size)
+        finally:
+            was_empty = reply in blocking.NIL_REPLIES
+            event = blocking.Attempted(write.turn, write.database, sources, was_empty)
+            self._keyspace.events.add(event)
+        return reply
 
     def _change_users(self, change: UserChange) -> bytes:
         if self._level < Since.USERS:

@@ -10,6 +10,7 @@ from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
+from quorate.kv.formats.blocking_writes import Attempt, BlockingWrite
 from quorate.kv.formats.entries import (
     LoggedCommand,
     LoggedTransaction,
@@ -24,22 +25,13 @@ from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
-AnyWrite = (
-    ShortWrite
-    | LoggedCommand
-    | LoggedTransaction
-    | LongTransaction
-    | UserChange
-    | SettingsChange
-    | Upkeep
-)
+_OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep
+AnyWrite = LoggedCommand | LoggedTransaction | LongTransaction | _OtherWrite
 
 decode_write: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LoggedCommand | LoggedTransaction | UserChange | SettingsChange | Upkeep
+    LoggedCommand | LoggedTransaction | _OtherWrite
 ).decode
-_decode_long: Final = msgspec.msgpack.Decoder(
-    ShortWrite | LongCommand | LongTransaction | UserChange | SettingsChange | Upkeep
-).decode
+_decode_long: Final = msgspec.msgpack.Decoder(LongCommand | LongTransaction | _OtherWrite).decode
 
 
 def decode_long_write(encoded: bytes) -> AnyWrite:
@@ -89,6 +81,8 @@ def other_encoding(encoded: bytes) -> bytes:
     Before level 4 all writes are anonymous, and a client may repeat one after the level was raised.
     """
     write = decode_write(encoded)
+    if isinstance(write, Attempt):
+        return encoded  # no level before users has it
     if not isinstance(write, (LoggedCommand, LoggedTransaction)):
         write = as_request(write)
     user = ANONYMOUS if write.user else DEFAULT_ID

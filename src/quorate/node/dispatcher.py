@@ -11,6 +11,7 @@ from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import RequestJob
@@ -21,6 +22,7 @@ from quorate.node.connections.requests import Read, RelayedCommand, Request, Ses
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
+from quorate.node.connections.waiter import Waiter, deadline_after
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
@@ -54,13 +56,21 @@ class Dispatcher:
         waits: WaitList,
         pending: PendingRequests,
         backups: Backups,
+        blocked: BlockedClients,
         memory: ClientMemory,
         connections: dict[int, Connection],
         trackers: Trackers,
     ) -> None:
         self._node = node
         self._gateway = GatewayParts(
-            parser, authorizer, backups, pending.slow_writes, memory, connections, trackers=trackers
+            parser,
+            authorizer,
+            backups,
+            pending.slow_writes,
+            memory,
+            connections,
+            blocked=blocked,
+            trackers=trackers,
         )
         self.killed = self._gateway.killed
         self.retry_notice = RetryNotice()
@@ -73,6 +83,7 @@ class Dispatcher:
         self._waits = waits
         self._pending = pending
         self._backups = backups
+        self._blocked = blocked
         self._memory = memory
         self._audit = self._gateway.audit
         self._long_requests = self._gateway.long_requests
@@ -138,7 +149,9 @@ class Dispatcher:
             self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
         final_reply = connection.final_reply
-        if final_reply is not None and not connection.unread and not connection.closing:
+        if final_reply is not None and not (
+            connection.unread or connection.closing or connection.is_blocked
+        ):
             connection.answer(final_reply)
             connection.closing = True
 
@@ -198,7 +211,15 @@ class Dispatcher:
             request = self._parser.parse(command, arguments, state, size)
             if self._monitors.count:
                 self._show(connection, command, arguments, now)
-            self._begin(connection, command, arguments, request, size, now)
+            demand = None if command.waits_for is None else self._parser.demand(command, arguments)
+            if demand is None:
+                self._begin(connection, command, arguments, request, size, now)
+            else:
+                deadline = deadline_after(demand.timeout_ms, now)
+                waiter = Waiter(
+                    connection, command, arguments, demand, size=size, since=now, deadline=deadline
+                )
+                self._block(waiter, now)
 
     def _admits(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
@@ -234,6 +255,8 @@ class Dispatcher:
             self._begin(connection, command, arguments, result.request, context.size, now, result)
         elif isinstance(result, Wait):
             self._waits.begin(connection, result)
+        elif isinstance(result, Waiter):
+            self._block(result, now)
         else:
             connection.answer_call(context.encode(result), command, arguments, context.size, now)
 
@@ -275,6 +298,14 @@ class Dispatcher:
         if barrier is not None:
             finish = barrier.finish
             self._waits.begin_for_reply(slot, None if finish is None else partial(finish, slot))
+
+    def _block(self, waiter: Waiter, now: int) -> None:
+        """Begins a call that may wait for an element; a long one when its parsing job ends."""
+        job = self._long_requests.get(waiter.connection.id)
+        if job is None:
+            self._blocked.begin(waiter, now)
+        else:
+            job.begin = partial(self._blocked.begin, waiter)
 
     def _show(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int

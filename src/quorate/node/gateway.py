@@ -16,6 +16,7 @@ from quorate.node.auth.login_watch import LoginWatch
 from quorate.node.authorizer import Authorizer
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.backups import Backups
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.commands.context import NodeParts
 from quorate.node.connections.connection import Connection, ReplySlot
@@ -64,6 +65,7 @@ class Gateway:
         interest: the keys on which its clients depend.
         node_writes: takes the writes of the node that are never abandoned.
         trackers: the connections with `CLIENT TRACKING`.
+        blocked: the clients that wait for an element.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -109,6 +111,16 @@ class Gateway:
             user_reads=self._user_reads,
         )
         self._backups = Backups(replica, self._waits)
+        self.blocked = BlockedClients(
+            replica,
+            serving=node.overview.serving,
+            statistics=node.statistics,
+            parser=self._parser,
+            authorizer=self._authorizer,
+            waits=self._waits,
+            pending=self._pending,
+            interest=self.interest,
+        )
         self._login_watch = LoginWatch(node.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits)
         self._dispatcher = Dispatcher(
@@ -118,6 +130,7 @@ class Gateway:
             waits=self._waits,
             pending=self._pending,
             backups=self._backups,
+            blocked=self.blocked,
             memory=self._memory,
             connections=self._connections,
             trackers=self.trackers,
@@ -207,6 +220,7 @@ class Gateway:
         connection = self._connections.get(connection_id)
         if connection is None:
             return
+        self.blocked.forget(connection)
         self._waits.end(connection, now)
         self._reads.forget(connection)
         self._dispatcher.forget(connection)
@@ -261,13 +275,14 @@ class Gateway:
         self._dispatcher.retry_notice.restarted(now)
 
     def leave(self) -> None:
-        """Stops extending the deadlines of requests, because the node is shutting down."""
+        """Closes blocked clients and extends no deadline any more: the node is shutting down."""
         self._pending.leave()
+        self.blocked.close_all()
 
     @property
     def waiting_since(self) -> int | None:
         """When the timeout of the oldest request began; None if everything is answered."""
-        return self._timeouts.waiting_since
+        return earliest(self._timeouts.waiting_since, self.blocked.waiting_since)
 
     def withhold_data(self, refusal: bytes, now: int) -> None:
         """Stops sending data from the state to clients. Pass the refusal to `advance` too.
@@ -307,12 +322,11 @@ class Gateway:
         return connection is None or self._is_congested(connection)
 
     def _is_congested(self, connection: Connection) -> bool:
-        return (
-            connection.closing
-            or bool(connection.unread)
-            or connection.is_full
-            or not self._memory.may_read(connection.id)
-        )
+        if connection.closing or not self._memory.may_read(connection.id):
+            return True
+        if connection.wait is not None:
+            return connection.wait.input_bytes <= 0
+        return bool(connection.unread) or connection.is_full
 
     # ------------------------------------------------------------------ requests
 
@@ -325,7 +339,9 @@ class Gateway:
             requests = connection.parser.receive(data)
         except ProtocolError as error:
             requests = error.requests
-            connection.final_reply = encode_error("ERR", str(error))
+            connection.finish(encode_error("ERR", str(error)))
+        if connection.wait is not None:
+            connection.wait.input_bytes -= len(data)
         connection.active_at = now
         connection.received += len(requests)
         self._traffic.add_input(len(data), len(requests), now)
@@ -400,6 +416,7 @@ class Gateway:
     def machine_replaced(self, now: int) -> None:  # noqa: ARG002 - for the subscribers
         """Handles the first machine, or one from a snapshot: events before it may be missing."""
         self.trackers.finish_all()
+        self.blocked.machine_replaced()
 
     def work_measured(self, event: WorkMeasured) -> None:
         """Updates the estimated cost of a write that may be slow."""
@@ -465,6 +482,8 @@ class Gateway:
         self._responder.send_settled(ready, now)
         if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
             self._close_killed(ready, now)
+        if self.blocked.is_active:  # after the kills, so that no element goes to a killed client
+            self.blocked.advance(ready, now)
         self._responder.serve_active(ready, now)
         if self._pushes.due:
             self._responder.send_pushes(ready, now)
@@ -487,7 +506,14 @@ class Gateway:
         due = earliest(self._timeouts.deadline(now), self._pending.retry_deadline())
         due = earliest(due, self._memory.deadline())
         due = earliest(due, self._backups.deadline)
+        if self.blocked.is_active:
+            due = earliest(due, self.blocked.deadline(now))
         return earliest(due, self._waits.deadline())
+
+    @property
+    def has_listeners(self) -> bool:
+        """Whether clients wait for what others write, so that entries should be applied soon."""
+        return self.interest.is_active or self.blocked.is_active
 
     @property
     def has_answers(self) -> bool:
@@ -513,6 +539,7 @@ class Gateway:
             not self._active
             and not self._dispatcher.has_effects
             and not self._reads.wanting_room
+            and not self.blocked.is_active
             and not self._pushes.size
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)

@@ -15,6 +15,7 @@ from functools import partial
 import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
+from quorate.kv.blocking import Attempted
 from quorate.kv.data.events import (
     AllKeysChanged,
     KeyChanged,
@@ -355,6 +356,7 @@ class Node:
         if self.gateway.trackers.is_used:
             self._deliver_events(clients, now)  # of the reads that were just answered
         self.gateway.end_turn(clients, now)
+        self.replica.want_commits(is_wanted=self.gateway.has_listeners)
         self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
@@ -372,8 +374,13 @@ class Node:
                 self.gateway.work_measured(event)
             elif isinstance(event, KeysRead):
                 self._cache.add_reads(event.key_hashes)
-            elif isinstance(event, (KeyChanged, KeysTracked, AllKeysChanged)):
+            elif isinstance(event, Attempted):
+                self.gateway.blocked.turns.note(event)
+            elif isinstance(event, KeysTracked):
                 self.gateway.trackers.take_event(event)
+            elif isinstance(event, (KeyChanged, AllKeysChanged)):
+                self.gateway.trackers.take_event(event)
+                self.gateway.blocked.queues.take_event(event)
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):

@@ -69,6 +69,8 @@ class Since:
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7
     """A snapshot holds a long string in parts."""
+    BLOCKING: Final = 7
+    """Blocking commands, the attempts that nodes make for them, and putting elements back."""
     NODE_WRITES: Final = 7
     """A node opens a second session, for writes of its own."""
     CORRECTED_REPLIES: Final = 7

@@ -380,6 +380,9 @@ class Statistics(msgspec.Struct):
         disconnects_during_write: connections that ended before the reply to a plain write.
         refused_connections: connections refused at `--max-connections`.
         evicted_clients: clients disconnected by `node.connections.memory`.
+        attempts: writes for blocked clients; see `node.blocking.attempts`.
+        put_back_elements: elements that were popped for a closed connection, and put back.
+        failed_put_backs: such pops whose elements may be lost.
         push_overflows: clients disconnected because they were too far behind in reading pushes.
     """
 
@@ -388,6 +391,9 @@ class Statistics(msgspec.Struct):
     disconnects_during_write: int = 0
     refused_connections: int = 0
     evicted_clients: int = 0
+    attempts: int = 0
+    put_back_elements: int = 0
+    failed_put_backs: int = 0
     push_overflows: int = 0
 
     def reset(self) -> None:

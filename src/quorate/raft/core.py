@@ -246,6 +246,10 @@ class Raft(ServerState):
         """Sets whether this server may stand for election. It votes either way."""
         self._may_stand = is_allowed
 
+    def want_commits(self, *, is_wanted: bool) -> None:
+        """Sets whether this server, as a follower, asks to learn of each commit promptly."""
+        self._acceptance.wants_commits = is_wanted
+
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this server neither votes nor stands for election while its log is empty.
 
@@ -659,6 +663,7 @@ class Raft(ServerState):
         )
         if commit_index > self.commit_index:
             self.commit_index = commit_index
+            leader.committed(self._now)
             if self.configuration_is_committed and not self._votes_in(self.configuration):
                 self._step_down_after_removal(leader)
 

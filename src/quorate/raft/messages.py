@@ -110,6 +110,9 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
             has none there.
         applied_index: on success the last entry that the follower has applied or is applying; 0
             from an earlier release.
+        wants_commits: on success whether clients of the follower wait for what others write, so
+            that it should not learn of commits only with the next heartbeat. A leader of an earlier
+            release ignores it.
     """
 
     id: Number
@@ -119,6 +122,7 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
     conflict_index: Number
     conflict_term: Number
     applied_index: Number = 0
+    wants_commits: bool = False
 
 
 class SnapshotNeeded(msgspec.Struct, frozen=True, array_like=True, tag=11, gc=False):

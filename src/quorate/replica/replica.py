@@ -229,6 +229,8 @@ class Replica(Generic[QueryT, ResultT]):
             reads += self._reads.take_ready(self.state.last_applied)
             if not self._reads.needs_index:
                 break
+        if reads and self._next_deadline_ms is None and not jobs.is_busy:
+            self.state.set_time(self._raft.time_ms(now))  # for the idle times of consumers
         self._submissions.interrupt_if_deposed()
         if self.state.is_entry_open:
             self._raft.postpone_forwards(now)
@@ -301,6 +303,10 @@ class Replica(Generic[QueryT, ResultT]):
     def allow_candidacy(self, *, is_allowed: bool) -> None:
         """Sets whether this node may stand for election."""
         self._raft.allow_candidacy(is_allowed=is_allowed)
+
+    def want_commits(self, *, is_wanted: bool) -> None:
+        """Sets whether this node, as a follower, asks to learn of each commit promptly."""
+        self._raft.want_commits(is_wanted=is_wanted)
 
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this node stays out of elections while its log is empty."""

@@ -1,5 +1,6 @@
 """The commands on keys and their values, by name in capitals. Scripts can call all of them."""
 
+from quorate.kv.commands.blocking_pops import BLOCKING_LISTS, BLOCKING_SORTED_SETS
 from quorate.kv.commands.expiry import EXPIRY
 from quorate.kv.commands.field_expiry import FIELD_EXPIRY
 from quorate.kv.commands.geo.basic import GEO
@@ -37,6 +38,7 @@ DATA_FAMILIES = (
     BITFIELDS,
     LISTS,
     LIST_SEARCH,
+    BLOCKING_LISTS,
     HASHES,
     FIELD_EXPIRY,
     SETS,
@@ -45,6 +47,7 @@ DATA_FAMILIES = (
     SORTED_ALGEBRA,
     SORTED_RANGES,
     SORTED_REMOVAL,
+    BLOCKING_SORTED_SETS,
     STREAM_ENTRIES,
     STREAM_READING,
     STREAM_GROUPS,

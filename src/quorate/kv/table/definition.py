@@ -25,6 +25,7 @@ from quorate.kv.data.events import WorkMeasured
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
+from quorate.kv.table.demand import FindDemand
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.levels import Since
@@ -174,6 +175,7 @@ class Command(Definition):
         counts_own_work: whether it counts its work and checks the size of its reply at every
             level that has it. This follows from `level`: only the earliest commands do not.
         returns: the stored data in its reply.
+        waits_for: finds what a call of a blocking command waits for; None for other commands.
         cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
         is_cheap: whether a call without options is quick and has a short reply.
     """
@@ -193,6 +195,7 @@ class Command(Definition):
         returns: Returns,
         cost_keys: FindCostKeys | None,
         inspects: bool,
+        waits_for: FindDemand | None,
     ) -> None:
         is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
         keys = keys or ("w" if is_write else "r")
@@ -206,6 +209,7 @@ class Command(Definition):
         self.counts_own_work = level >= Since.OWN_WORK
         self.may_take_long = is_slow or (self.counts_own_work and "fast" not in self.flags)
         self.returns = returns
+        self.waits_for = waits_for
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
@@ -316,6 +320,7 @@ class Family:
         returns: Returns = Returns.OTHER,
         cost_keys: FindCostKeys | None = None,
         inspects: bool = False,
+        waits_for: FindDemand | None = None,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
@@ -337,6 +342,7 @@ class Family:
                 returns=returns,
                 cost_keys=cost_keys,
                 inspects=inspects,
+                waits_for=waits_for,
             )
             self.commands[command.name.upper().encode()] = command
             return run

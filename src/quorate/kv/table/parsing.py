@@ -93,6 +93,11 @@ def keys_to_pop(arguments: list[bytes]) -> UsedKeys:
     return _counted_keys(arguments, 1, READ | WRITE)
 
 
+def keys_to_pop_after_timeout(arguments: list[bytes]) -> UsedKeys:
+    """Returns the keys of `NAME timeout numkeys key [key ...]`, which are read and changed."""
+    return _counted_keys(arguments, 2, READ | WRITE)
+
+
 def keys_to_store(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of `NAME destination numkeys key [key ...]`."""
     return [(arguments[1], WRITE), *_counted_keys(arguments, 2, READ)]

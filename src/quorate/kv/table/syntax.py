@@ -105,7 +105,9 @@ class Syntax:
             ):
                 break  # further keys have no fixed positions
             names = [part.name for part in argument.parts] or [argument.name]
-            if names[0] in KEYS:
+            if last < 0 and not argument.is_optional:  # such as the timeout behind the keys
+                last -= argument.length
+            elif names[0] in KEYS:
                 first, last, step = first or position, position, len(names)
                 if argument.is_multiple:
                     last = -1

@@ -4,6 +4,7 @@ from quorate.kv import catalogue
 from quorate.node.commands.acl import USERS
 from quorate.node.commands.administration import ADMINISTRATION
 from quorate.node.commands.backup import BACKUPS
+from quorate.node.commands.blocking import BLOCKING
 from quorate.node.commands.client import CLIENTS
 from quorate.node.commands.cluster import DISCOVERY
 from quorate.node.commands.command import INTROSPECTION
@@ -35,6 +36,7 @@ NODE_FAMILIES = (
     DEBUGGING,
     SESSIONS,
     STATELESS_TRANSACTIONS,
+    BLOCKING,
     DISCOVERY,
     ADMINISTRATION,
     BACKUPS,

@@ -4,7 +4,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from quorate.kv.errors import CommandError, printable
-from quorate.kv.table.subcommands import Subcommands
+from quorate.kv.table.subcommands import SURPLUS, Subcommands
+from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands import tracking
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
@@ -185,6 +186,19 @@ def _parse_switch(mode: bytes) -> bool:
 @_CLIENT.define("UNPAUSE", "Do nothing: clients are never paused.", flags=_ADMIN, is_listed=False)
 def unpause(_: NodeContext) -> Reply:
     return OK
+
+
+@_CLIENT.define(
+    "UNBLOCK <clientid> [TIMEOUT|ERROR]", "Unblock the specified blocked client.", flags=_ADMIN
+)
+def unblock(context: NodeContext, client_id: bytes, *options: bytes) -> Reply:
+    if len(options) > 1:
+        raise _CLIENT.refusal(SURPLUS, context.arguments[1])
+    reason = options[0].upper() if options else b"TIMEOUT"
+    if reason not in {b"TIMEOUT", b"ERROR"}:
+        raise CommandError("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+    with_error = reason == b"ERROR"
+    return int(context.gateway.blocked.unblock(parse_integer(client_id), with_error=with_error))
 
 
 _CLIENT.define_help(wrong_length="")

@@ -9,6 +9,7 @@ from quorate.node.auth.known_users import KnownUsers
 from quorate.node.auth.logins import Logins
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
@@ -92,11 +93,13 @@ class GatewayParts:
         memory: ClientMemory,
         connections: dict[int, Connection],
         *,
+        blocked: BlockedClients,
         trackers: Trackers,
     ) -> None:
         self.parser = parser
         self.authorizer = authorizer
         self.backups = backups
+        self.blocked = blocked
         self.slow_writes = slow_writes
         self.memory = memory
         self.connections = connections
@@ -171,6 +174,7 @@ class NodeContext:
             meter=node.meter,
             client_memory=self.gateway.memory,
             trackers=self.gateway.trackers,
+            blocked=self.gateway.blocked.counts(),
             taker=node.replica.taker,
             sessions=node.replica.state.sessions,
             now=self.now,

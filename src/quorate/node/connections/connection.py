@@ -30,7 +30,7 @@ from quorate.node.connections.requests import (
 )
 from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.node.connections.state import AuthState, ConnectionState
-from quorate.node.connections.wait import Wait
+from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
@@ -337,6 +337,11 @@ class Connection:
         return not self._slots and not self.unread
 
     @property
+    def is_blocked(self) -> bool:
+        """Whether it waits for an element. That call has no slot, so pushes go on."""
+        return self.wait is not None and self.wait.reason is WaitReason.ELEMENT
+
+    @property
     def has_unanswered(self) -> bool:
         """Whether a request that was taken from `unread` has no reply yet."""
         return any(slot.reply is None and slot.kind is not Push for slot in reversed(self._slots))
@@ -611,11 +616,13 @@ class Connection:
 
     # ------------------------------------------------------------------ the end
 
-    def finish(self) -> None:
+    def finish(self, final_reply: bytes = b"") -> None:
         """Takes no more input, and ends the connection when everything is answered."""
         if self.final_reply is None:
-            self.final_reply = b""
+            self.final_reply = final_reply
             self.activate()
+            if self.wait is not None and self.wait.on_input_end is not None:
+                self.wait.on_input_end()
 
     def slots_not_running(self) -> list[ReplySlot]:
         """Returns the slots that no later event would release after a disconnect."""

@@ -54,6 +54,7 @@ def _flags(client: Connection) -> str:
     flags = {
         "O": state.is_monitor,
         "x": state.transactions.queue is not None,
+        "b": client.is_blocked,
         "t": tracker is not None,
         "R": tracker is not None and tracker.is_redirect_broken,
         "B": tracker is not None and tracker.options.is_broadcast,

@@ -1,8 +1,8 @@
 """The one way in which a connection waits before the node handles its next request.
 
 A wait ends at its deadline, when `WaitList.wake` reports the awaited event, or when the client
-disconnects. The end of the client's input and a shutdown do not shorten it: every request that was
-read is still answered.
+disconnects. The end of the client's input and a shutdown shorten only the wait for an element,
+which may have no deadline. Apart from that, every request that was read is still answered.
 
 A wait holds up only the requests in `Connection.unread`. Earlier requests have their reply slots
 and continue: in the backlog until they begin, and then under a timeout of their own.
@@ -10,6 +10,7 @@ and continue: in the backlog until they begin, and then under a timeout of their
 
 from collections.abc import Callable
 from enum import Enum, auto
+from typing import Final
 
 
 class WaitReason(Enum):
@@ -25,8 +26,13 @@ class WaitReason(Enum):
     """A later turn: the request needs more time than one, or needs the state while it is busy."""
     REPLY = auto()
     """The reply to the last request, on which later requests depend."""
+    ELEMENT = auto()
+    """An element for a blocking command (`node.blocking`)."""
     PENALTY = auto()
     """The end of the pause for a client that has caused too many errors."""
+
+
+_AFTER_REQUEST: Final = (WaitReason.REPLY, WaitReason.ELEMENT, WaitReason.PENALTY)
 
 
 class Wait:
@@ -36,10 +42,12 @@ class Wait:
         reason: decides how the connection resumes.
         deadline: when it ends at the latest; None if it has no timeout of its own.
         on_end: called once with the present time, however the wait ends.
+        on_input_end: called if the client's input ends meanwhile.
+        input_bytes: how much more the node reads from the client meanwhile, to see whether it goes.
         number: identifies it in the `WaitList`.
     """
 
-    __slots__ = ("deadline", "number", "on_end", "reason")
+    __slots__ = ("deadline", "input_bytes", "number", "on_end", "on_input_end", "reason")
 
     def __init__(
         self,
@@ -50,6 +58,8 @@ class Wait:
         self.reason = reason
         self.deadline = deadline
         self.on_end = on_end
+        self.on_input_end: Callable[[], None] | None = None
+        self.input_bytes = 0
         self.number = 0
 
     @property
@@ -58,4 +68,4 @@ class Wait:
 
         That request may then wait again. Otherwise the connection resumes with the next one.
         """
-        return self.reason is not WaitReason.REPLY and self.reason is not WaitReason.PENALTY
+        return self.reason not in _AFTER_REQUEST

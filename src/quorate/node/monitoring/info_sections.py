@@ -46,7 +46,9 @@ def _clients(node: Sources) -> Fields:
         "maxclients": node.limits.max_connections,
         "client_recent_max_input_buffer": node.client_memory.largest_incomplete_bytes,
         "client_recent_max_output_buffer": node.client_memory.largest_unsent_bytes,
-        "blocked_clients": 0,
+        "clients_in_timeout_table": node.blocked.timed_clients,
+        "total_blocking_keys": node.blocked.keys,
+        "total_blocking_keys_on_nokey": node.blocked.required_keys,
     }
 
 

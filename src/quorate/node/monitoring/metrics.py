@@ -146,6 +146,30 @@ METRICS = (
         info="stats.client_output_buffer_limit_disconnections",
     ),
     Metric(
+        "quorate_blocked_clients",
+        "Clients that wait for an element in a blocking command.",
+        lambda node: node.blocked.clients,
+        info="clients.blocked_clients",
+    ),
+    Metric(
+        "quorate_blocked_attempts_total",
+        "Writes by which this node has tried to get an element for a blocked client.",
+        lambda node: node.statistics.attempts,
+        info="stats.blocked_attempts",
+    ),
+    Metric(
+        "quorate_put_back_elements_total",
+        "Elements that were popped for a closed connection, and put back.",
+        lambda node: node.statistics.put_back_elements,
+        info="stats.put_back_elements",
+    ),
+    Metric(
+        "quorate_put_back_failures_total",
+        "Pops for a closed connection whose elements may be lost. The log names their keys.",
+        lambda node: node.statistics.failed_put_backs,
+        info="stats.put_back_failures",
+    ),
+    Metric(
         "quorate_disconnects_during_write_total",
         "Connections that ended before the reply to a plain write, which may be sent again.",
         lambda node: node.statistics.disconnects_during_write,

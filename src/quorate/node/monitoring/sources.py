@@ -12,6 +12,21 @@ from quorate.protocol.status import NodeInfo, NodeStatus, Statistics
 from quorate.replica.snapshot_taker import SnapshotTaker
 
 
+class BlockedCounts(NamedTuple):
+    """The clients of a node that wait for an element.
+
+    Attributes:
+        timed_clients: those with a timeout.
+        keys: the keys that they wait for.
+        required_keys: those keys whose removal ends a wait.
+    """
+
+    clients: int
+    timed_clients: int
+    keys: int
+    required_keys: int
+
+
 class Sources(NamedTuple):
     """The parts of a node that have something to report; all are read-only.
 
@@ -31,6 +46,7 @@ class Sources(NamedTuple):
     meter: Meter
     client_memory: ClientMemory
     trackers: Trackers
+    blocked: BlockedCounts
     taker: SnapshotTaker
     sessions: int
     now: int

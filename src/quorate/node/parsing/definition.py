@@ -10,6 +10,7 @@ from quorate.kv.table.syntax import Syntax
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.requests import Immediate, Request
 from quorate.node.connections.wait import Wait
+from quorate.node.connections.waiter import Waiter
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
@@ -33,9 +34,9 @@ class Barrier:
         self.finish = finish
 
 
-CommandResult: TypeAlias = "Reply | Immediate | Request | Barrier | Wait"
+CommandResult: TypeAlias = "Reply | Immediate | Request | Barrier | Wait | Waiter"
 """What a command's function returns: a reply, as a value or encoded; a request, which needs other
-nodes; or a wait, after which the function is called again."""
+nodes; a wait, after which the function is called again; or a call that waits for an element."""
 NodeRun: TypeAlias = "Callable[..., CommandResult]"
 """Takes a `NodeContext` and the arguments."""
 

@@ -4,21 +4,17 @@ ACL rules may name them, so that users can be copied from a Redis server.
 """
 
 _COMMANDS = """
-asking bgrewriteaof blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin cluster dump
+asking bgrewriteaof cluster dump
 failover lolwut migrate module pfdebug pfselftest psubscribe psync publish pubsub
 punsubscribe readonly readwrite replconf replicaof restore restore-asking save shutdown slaveof
 spublish ssubscribe subscribe sunsubscribe sync unsubscribe waitaof xack xadd xautoclaim
 xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim
 """
 _SUBCOMMANDS = """
-client|caching client|getredir client|pause client|tracking client|trackinginfo client|unblock
+client|caching client|getredir client|pause client|tracking client|trackinginfo
 command|getkeys command|getkeysandflags command|list memory|doctor memory|malloc-stats memory|purge
 memory|stats script|debug
 """
 
 MISSING_COMMANDS = frozenset(_COMMANDS.split())
 MISSING_SUBCOMMANDS = frozenset(_SUBCOMMANDS.split())
-BLOCKING_COMMANDS = frozenset(
-    name.upper().encode() for name in MISSING_COMMANDS if name.startswith(("bl", "br", "bz"))
-)
-"""Without its first letter, each is a command that does not block."""

@@ -4,6 +4,7 @@ Errors have the exact texts of Redis, because clients match on them.
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
@@ -11,6 +12,7 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
+from quorate.kv.table.demand import Demand
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connections.encoded_calls import encode_long_write
 from quorate.node.connections.reply_estimates import estimate_of_write
@@ -19,7 +21,6 @@ from quorate.node.connections.requests import Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import MANY_READ_ARGUMENTS
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.missing_commands import BLOCKING_COMMANDS
 from quorate.node.parsing.table import CommandTable
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
@@ -27,6 +28,9 @@ from quorate.slices import in_parts
 from quorate.wire.resp_limits import UNFRAMED_ARGUMENTS, LargeRequestLimits, RefusedRequest
 
 Arguments = list[bytes]
+
+MAX_BLOCKING_KEYS: Final = 10_000
+"""The most keys that one call waits for. A node probes them without a pause."""
 
 
 class Parser:
@@ -101,7 +105,9 @@ class Parser:
     def _unknown(self, name: bytes, arguments: Arguments) -> CommandError:
         if isinstance(arguments, RefusedRequest):
             return CommandError(arguments.reason)
-        if name in BLOCKING_COMMANDS and self.level >= Since.COLLECTIONS:
+        later = self.table.commands.get(name)
+        is_blocking_pop = later is not None and "blocking" in later.flags and name.startswith(b"B")
+        if is_blocking_pop and self.level >= Since.COLLECTIONS:
             return CommandError(
                 f"unknown command '{printable(arguments[0])}': commands that wait for an element "
                 f"are not supported. Repeat {name[1:].decode()} after a pause instead"
@@ -160,6 +166,13 @@ class Parser:
             state.touches,
         )
         return Read(query, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
+
+    def demand(self, command: Command, arguments: Arguments) -> Demand | None:
+        """Returns what a call that `parse` has accepted waits for; None if it never waits."""
+        demand = None if command.waits_for is None else command.waits_for(arguments)
+        if demand is not None and len(demand.sources) > MAX_BLOCKING_KEYS:
+            raise CommandError(f"blocking command exceeds maximum of {MAX_BLOCKING_KEYS} keys")
+        return demand
 
     def database(self, state: ConnectionState) -> int:
         """Returns the database of a connection. Refuses a command on keys while none is chosen."""

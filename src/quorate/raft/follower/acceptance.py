@@ -16,9 +16,13 @@ class Acceptance:
     Args:
         persistence: the log.
         outbox: sends each answer when the state that it reports is durable.
+
+    Attributes:
+        wants_commits: see `AppendEntriesAnswer`.
     """
 
     def __init__(self, persistence: Persistence, outbox: Outbox) -> None:
+        self.wants_commits = False
         self._persistence = persistence
         self._log = persistence.log
         self._outbox = outbox
@@ -63,6 +67,7 @@ class Acceptance:
             conflict_index=0,
             conflict_term=0,
             applied_index=applied_index,
+            wants_commits=self.wants_commits,
         )
         self._outbox.send_after(self._persistence.promise_of_entries(match_index), sender, answer)
         return match_index

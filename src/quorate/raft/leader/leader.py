@@ -37,6 +37,12 @@ STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
 By then an answer to a snapshot chunk would be ignored anyway.
 """
 
+COMMIT_NOTICE_US = 1_000
+"""A follower that wants commits gets the commit index when none has followed for this time.
+
+Until then a new entry may carry it, so a busy leader sends no further message.
+"""
+
 
 class LeadershipTransfer:
     """A handover of leadership that is in progress (dissertation §3.10).
@@ -102,6 +108,7 @@ class Leader:
         self.lacks_date = time_ms == 0 or persistence.log.lacks_date
         self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
         self._wanted_index = 0
+        self._notice_at: int | None = None
         self._spares = Spares(settings.spare_delay_us)
         self.reads = ReadRounds()
         self.progress: dict[NodeId, Progress] = {}
@@ -322,6 +329,8 @@ class Leader:
             self._hand_over_if_possible(now)
         self._advance_transfer()
         self._spares.expire(commit_index, now)
+        if self._notice_at is not None and now >= self._notice_at:
+            self._give_notice(commit_index)
         for peer, progress in self.progress.items():
             if peer not in self._carrying:
                 progress.expire(now)
@@ -338,6 +347,21 @@ class Leader:
             for peer in self._followers_to_ask(now, asks_all=asks_all):
                 self._send_heartbeat(peer, self.progress[peer], commit_index, now)
 
+    def committed(self, now: int) -> None:
+        """Notes that the commit index has advanced."""
+        for progress in self.progress.values():
+            if progress.wants_commits:
+                self._notice_at = now + COMMIT_NOTICE_US
+
+    def _give_notice(self, commit_index: int) -> None:
+        """Lets the followers that want commits get this one. If idle, it spares none of them."""
+        self._notice_at = None
+        for peer, progress in self.progress.items():
+            if progress.wants_commits:
+                progress.commit_index_awaited = commit_index
+                if peer in self._spares.nodes and commit_index == self._persistence.log.last_index:
+                    self._spares.end_period()
+
     def send_to_spares(self, commit_index: int, now: int) -> None:
         """Sends the entries that spare followers lack, before a snapshot replaces them."""
         if self._spares.nodes:
@@ -347,6 +371,7 @@ class Leader:
     def deadline(self) -> int | None:
         """Returns when the next message is due or a request times out; None without followers."""
         due = self._spares.until if self.transfer is None else self.transfer.expires_at
+        due = earliest(due, self._notice_at)
         for peer, progress in self.progress.items():
             if progress.last_sent_at is not None:
                 heartbeat = progress.last_sent_at + self._settings.heartbeat_interval_us
@@ -520,6 +545,9 @@ class Leader:
             matched = progress.match_index
             progress.succeeded(answer.id, match_index=answer.match_index)
             progress.applied_index = answer.applied_index
+            if answer.wants_commits and not progress.wants_commits:
+                progress.commit_index_awaited = commit_index
+            progress.wants_commits = answer.wants_commits
             if progress.match_index > matched:
                 progress.advanced_at = now
             found = was_probing and not progress.probing

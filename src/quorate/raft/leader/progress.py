@@ -49,7 +49,8 @@ class Progress:
         timed_id: the request whose answer is timed; 0 if none is in flight.
         timed_at: when that request was sent.
         commit_index_sent: the commit index that it will have once everything sent has arrived.
-        commit_index_awaited: the commit index that a read on this follower is waiting for.
+        commit_index_awaited: the commit index that a read or a client of this follower waits for.
+        wants_commits: whether its last answer asked to learn of each commit promptly.
         needed_index: the index that a snapshot must cover because the follower has lost its own; 0
             if it has not.
         transfer: the snapshot being sent to it, if any.
@@ -74,6 +75,7 @@ class Progress:
         self.timed_at = 0
         self.commit_index_sent = 0
         self.commit_index_awaited = 0
+        self.wants_commits = False
         self.needed_index = 0
         self.transfer: SnapshotTransfer | None = None
         self.round_end = 0
@@ -89,7 +91,7 @@ class Progress:
 
     @property
     def awaits_commit_index(self) -> bool:
-        """Whether a read waits for a commit index that has not been sent to the follower."""
+        """Whether the follower waits for a commit index that has not been sent to it."""
         return self.commit_index_sent < self.commit_index_awaited <= self.match_index
 
     def may_send(self, max_in_flight: int) -> bool:

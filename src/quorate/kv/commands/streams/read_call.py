@@ -131,20 +131,6 @@ class ReadCall:
             )
         return stream, NEW_ENTRIES
 
-    def count_ready(self, database: Database, position: int, most: int) -> int:
-        """Returns how many entries of one of the keys are ready for it, whatever its `count`.
-
-        It looks at about `most` entries, by blocks, and returns no more. A read of a consumer's
-        pending entries always answers, so it counts as `most`. `source` explains the errors.
-        """
-        stream, after = self.source(database, position)
-        if stream is None:
-            return 0
-        group = stream.group(self.group) if self.is_of_group else None
-        if group is None:
-            return stream.count_after(after, most)
-        return stream.count_after(group.last_id, most) if after == NEW_ENTRIES else most
-
 
 def _parse_timeout(argument: bytes, date_ms: int) -> int:
     timeout_ms = parse_integer_or(argument, "timeout is not an integer or out of range")

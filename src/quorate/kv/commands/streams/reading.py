@@ -13,6 +13,7 @@ from quorate.kv.commands.streams.consumers import (
 from quorate.kv.commands.streams.progress import entries_read_after
 from quorate.kv.commands.streams.read_call import NEW_ENTRIES, ReadCall, keys_of_read
 from quorate.kv.commands.streams.replies import ReplyMeter
+from quorate.kv.commands.streams.waiting import group_read_demand, read_demand
 from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.streams.ids import format_id, next_id
 from quorate.kv.data.streams.rows import CHUNK_ROWS, ROW_STEPS
@@ -57,6 +58,7 @@ def _by_key(items: list[Reply]) -> Reply:
     "readonly blocking movablekeys",
     "The entries after an id, for each stream that has any; nil if none has. `$` is a stream's "
     "last id.",
+    waits_for=read_demand,
 )
 def xread(context: Context, *arguments: bytes) -> Reply:
     call = _parse(context, arguments, is_of_group=False)
@@ -188,6 +190,7 @@ def _plan(
     "With the id `>`, gives a consumer entries that its group has not had; they are pending until "
     "`XACK`. With another id, gives it its own pending entries again.",
     returns=Returns.ENTRIES,
+    waits_for=group_read_demand,
 )
 def xreadgroup(context: Context, *arguments: bytes) -> Reply:
     items: list[Reply] = []

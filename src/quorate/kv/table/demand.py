@@ -1,0 +1,79 @@
+"""What a blocking call waits for. The definition of its command finds it in the arguments.
+
+The function of a blocking command is the form that does not wait: it answers nil if there is
+nothing. The waiting is done by the node (`node.blocking`), which knows only the `Demand`.
+"""
+
+import enum
+import math
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from quorate.kv.errors import CommandError
+from quorate.protocol.doubles import parse_double
+from quorate.protocol.integers import MAX_INTEGER
+
+_LONGEST_TIMEOUT_MS: Final = MAX_INTEGER - 2**41
+"""Redis refuses a timeout that overflows when the Unix time is added."""
+
+Probe = tuple[bytes, ...]
+"""A call of an internal read on one key: its name, the key, and further arguments."""
+
+
+class Side(enum.IntEnum):
+    """Where a pop takes its elements. The numbers are part of the log's format."""
+
+    LEFT = 1
+    RIGHT = 2
+    BY_SCORE = 3
+
+
+class Demand(msgspec.Struct, frozen=True, gc=False):
+    """What one call waits for.
+
+    Attributes:
+        sources: for each key, a probe that answers how many elements the call could get there.
+            Calls with an equal probe compete for the same elements.
+        timeout_ms: how long it waits; 0 for no limit.
+        count: the most elements that it takes from one key; 0 for a read, which takes none.
+        side: where its elements are put back if its client has gone; None if they need not be.
+        ends_on_error: whether a source that fails ends the wait. Otherwise it counts as empty.
+        conditions: probes for the arrival. If one answers 1, the call is executed even if all
+            sources are empty.
+        open_arguments: the position of each argument that stands for a value at the arrival, and
+            the probe that answers this value.
+    """
+
+    sources: tuple[Probe, ...]
+    timeout_ms: int
+    count: int = 1
+    side: Side | None = None
+    ends_on_error: bool = False
+    conditions: tuple[Probe, ...] = ()
+    open_arguments: tuple[tuple[int, Probe], ...] = ()
+
+
+FindDemand = Callable[[list[bytes]], Demand | None]
+"""Takes the name and arguments of a call; returns None if this call never waits.
+
+It may raise the `CommandError` of a wrong call.
+"""
+
+
+def parse_timeout_s(argument: bytes) -> int:
+    """Returns a timeout that is given in seconds, in milliseconds."""
+    seconds = parse_double(argument, may_saturate=True)
+    if seconds is None:
+        raise CommandError("timeout is not a float or out of range")
+    return checked_timeout(math.ceil(max(-1.0, min(1000 * seconds, float(MAX_INTEGER)))))
+
+
+def checked_timeout(timeout_ms: int) -> int:
+    """Returns a timeout, or refuses it as Redis does."""
+    if timeout_ms < 0:
+        raise CommandError("timeout is negative")
+    if timeout_ms > _LONGEST_TIMEOUT_MS:
+        raise CommandError("timeout is out of range")
+    return timeout_ms

@@ -1,0 +1,136 @@
+"""The writes that a node makes for its waiters: attempts, and putting elements back.
+
+An attempt cannot be withdrawn, so it may pop an element for a client that has gone. That element is
+put back. Several must return in the reverse order of their pops, or they would change places. So
+they are held until the attempts that were in flight with them have their outcomes, and the node
+serves no queue meanwhile.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
+
+from quorate.kv.errors import printable
+from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, Attempt, PutBack
+from quorate.kv.formats.entries import encode_request
+from quorate.kv.table.demand import Side
+from quorate.node.connections.waiter import Waiter
+from quorate.node.monitoring.log_lines import describe_client
+from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
+from quorate.protocol.replies import ErrorReply, NullArray, Reply
+from quorate.protocol.status import Statistics
+from quorate.wire.resp_reply import encode_reply
+
+_PUT_BACK_BYTES: Final = 1024 * 1024
+"""One `PutBack` ends with the element that reaches this size."""
+
+
+class AttemptOutcome(NamedTuple):
+    """The result of one attempt.
+
+    Attributes:
+        number: rises in the order of execution.
+        reply: that of the machine.
+        encoded: the reply for the client; empty if the attempt found nothing.
+    """
+
+    waiter: Waiter
+    turn: int
+    number: int
+    reply: Reply
+    encoded: bytes
+
+
+class Attempts:
+    """The attempts of one node. There is at most one for each connection that is still open.
+
+    Attributes:
+        outcomes: those that the caller has not handled yet.
+        held: the outcomes whose elements wait to be put back; read-only.
+        lines: lines for the node's log, about elements that may be lost.
+    """
+
+    def __init__(self, writes: NodeWrites, statistics: Statistics) -> None:
+        self.outcomes: list[AttemptOutcome] = []
+        self.held: list[AttemptOutcome] = []
+        self.lines: list[str] = []
+        self._writes = writes
+        self._statistics = statistics
+        self._began_at: dict[int, int] = {}  # of the attempts in flight, by number
+        self._last_number = 0
+        self._held_until = 0  # the number of the last attempt that `held` waits for
+
+    @property
+    def waiting_since(self) -> int | None:
+        """When the oldest attempt in flight began."""
+        return next(iter(self._began_at.values()), None)
+
+    def submit(self, waiter: Waiter, turn: int, now: int) -> None:
+        waiter.turn, waiter.attempted_at = turn, now
+        self._last_number += 1
+        self._began_at[self._last_number] = now
+        self._statistics.attempts += 1
+        attempt = Attempt(turn, waiter.database, waiter.connection.state.user, waiter.arguments)
+        on_reply = partial(self._answered, waiter, turn, self._last_number)
+        self._writes.add(encode_request(attempt), on_reply, now)
+
+    def _answered(self, waiter: Waiter, turn: int, number: int, reply: Reply, _now: int) -> None:
+        is_empty = reply is None or isinstance(reply, NullArray)
+        encoded = b"" if is_empty else encode_reply(reply, waiter.connection.state.protocol)
+        del self._began_at[number]  # only now, since the encoding may pause
+        self.outcomes.append(AttemptOutcome(waiter, turn, number, reply, encoded))
+
+    # ------------------------------------------------------------------ putting back
+
+    def discard(self, outcome: AttemptOutcome) -> None:
+        """Handles an outcome that no client waits for."""
+        if outcome.waiter.demand.side is None or not outcome.encoded:
+            return
+        if outcome.reply is OUTCOME_UNKNOWN:
+            self._report_loss(outcome.waiter, outcome.waiter.demand.sources[0][1], OUTCOME_UNKNOWN)
+        elif not isinstance(outcome.reply, ErrorReply):
+            if not self.held:
+                self._held_until = self._last_number
+            self.held.append(outcome)
+
+    def put_back_held(self, now: int) -> None:
+        """Submits the held elements, unless an earlier attempt may add to them."""
+        if next(iter(self._began_at), self._held_until + 1) <= self._held_until:
+            return
+        held, self.held = self.held, []
+        for outcome in sorted(held, key=lambda each: each.number, reverse=True):
+            for write in _put_backs(outcome.waiter, outcome.reply):
+                on_reply = partial(self._put_back, outcome.waiter, write.key, len(write.elements))
+                self._writes.add(encode_request(write), on_reply, now)
+
+    def _put_back(self, waiter: Waiter, key: bytes, elements: int, reply: Reply, _now: int) -> None:
+        if isinstance(reply, ErrorReply):
+            self._report_loss(waiter, key, reply)
+        else:
+            self._statistics.put_back_elements += elements
+
+    def _report_loss(self, waiter: Waiter, key: bytes, error: ErrorReply) -> None:
+        self._statistics.failed_put_backs += 1
+        self.lines.append(
+            f"what {waiter.command.name.upper()} took from '{printable(key)}' for the closed "
+            f"connection of {describe_client(waiter.connection)} may be lost: {error}"
+        )
+
+
+def _put_backs(waiter: Waiter, reply: Reply) -> Iterator[PutBack]:
+    """Yields the writes that undo a pop. Its reply is a key, and one element or an array."""
+    side = waiter.demand.side
+    assert side is not None
+    key, *rest = cast("list[Any]", reply)
+    is_scored = side is Side.BY_SCORE
+    popped = rest[0] if isinstance(rest[0], list) else [rest if is_scored else rest[0]]
+    write, size = PutBack(waiter.database, key, side, [], []), 0
+    for item in reversed(popped):
+        if len(write.elements) == MAX_PUT_BACK_ELEMENTS or size >= _PUT_BACK_BYTES:
+            yield write
+            write, size = PutBack(waiter.database, key, side, [], []), 0
+        write.elements.append(item[0] if is_scored else item)
+        size += len(write.elements[-1])
+        if is_scored:
+            write.scores.append(item[1])
+    yield write

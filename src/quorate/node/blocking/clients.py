@@ -1,0 +1,398 @@
+"""Leads each blocking call of a node from its arrival to its reply.
+
+A waiter is in one of three phases, and its connection has a `Wait` in each:
+
+- *Reading.* It begins with a read index, an ordinary read of its connection. So it follows the
+  requests before it, and fails like a read on a node that cannot serve. It skips this phase if the
+  node's state shows an element for it.
+- *Idle*, in the queues of its sources.
+- *Attempting*: the form of its command that does not wait is on its way through the log. If that
+  finds nothing, the waiter is idle again. A waiter that only reads is *reading* instead.
+
+A timeout never overtakes an attempt: the element wins.
+"""
+
+from functools import partial
+from itertools import count
+from typing import Final
+
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.errors import CommandError
+from quorate.kv.query import Query
+from quorate.node.authorizer import Authorizer
+from quorate.node.blocking.attempts import AttemptOutcome, Attempts
+from quorate.node.blocking.probes import Probes
+from quorate.node.blocking.queues import WaitQueues
+from quorate.node.blocking.turns import Turns
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.request_sizes import REQUEST_BYTES, pending_bytes
+from quorate.node.connections.requests import EMPTY_QUERY, Read
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
+from quorate.node.connections.waiter import Source, Waiter
+from quorate.node.monitoring.sources import BlockedCounts
+from quorate.node.parsing.parser import Parser
+from quorate.node.ready import GatewayReady
+from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.results import UNKNOWN
+from quorate.node.serving.state import ServingState
+from quorate.protocol.replies import ErrorReply, NullArray, Reply
+from quorate.protocol.status import Statistics
+from quorate.replica.replica import Replica
+from quorate.wire.resp_reply import encode_error, encode_integer
+
+WAITER_BYTES: Final = 4 * 1024
+"""Waiters may take this much memory for each possible connection, plus `node_pending_bytes`."""
+MAX_INPUT_BYTES: Final = 64 * 1024
+"""The node reads this much behind a waiter, in order to see the end of the client's input."""
+
+_UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
+
+
+class BlockedClients:
+    """The waiters of one node.
+
+    Attributes:
+        queues: the idle waiters. The gateway reports changed keys to it.
+        turns: decides which elements this node may take. The gateway reports attempts to it.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        *,
+        serving: ServingState,
+        statistics: Statistics,
+        parser: Parser,
+        authorizer: Authorizer,
+        waits: WaitList,
+        pending: PendingRequests,
+        interest: KeyInterest,
+    ) -> None:
+        self.queues = WaitQueues(interest)
+        self.turns = Turns(replica.raft.me, self.queues)
+        self._replica = replica
+        self._serving = serving
+        self._parser = parser
+        self._authorizer = authorizer
+        self._waits = waits
+        self._pending = pending
+        self._probes = Probes(replica)
+        self._attempts = Attempts(pending.node_writes, statistics)
+        self._waiters: dict[int, Waiter] = {}  # by connection id
+        self._bytes = 0
+        self._arrivals = count()
+
+    def counts(self) -> BlockedCounts:
+        """Counts the waiters that are past their read index."""
+        blocked = [each for each in self._waiters.values() if each.connection.is_blocked]
+        keys = {(each.database, probe[1]) for each in blocked for probe in each.demand.sources}
+        watched = {
+            (each.database, probe[1])
+            for each in blocked
+            if each.demand.ends_on_error
+            for probe in each.demand.sources
+        }
+        timed = sum(each.deadline is not None for each in blocked)
+        return BlockedCounts(len(blocked), timed, len(keys), len(watched))
+
+    @property
+    def waiting_since(self) -> int | None:
+        """When the oldest attempt in flight began."""
+        return self._attempts.waiting_since
+
+    @property
+    def _can_serve(self) -> bool:
+        return self._authorizer.refusal is None and not self._serving.obstacle
+
+    # ------------------------------------------------------------------ arrival
+
+    def begin(self, waiter: Waiter, now: int) -> None:
+        """Lets a connection wait for the reply to its call.
+
+        Raises:
+            CommandError: the waiters would take too much memory.
+        """
+        connection = waiter.connection
+        if connection.final_reply is not None or self._pending.is_leaving:
+            _close(connection)
+            return
+        self._check_memory(waiter)
+        self._waiters[connection.id] = waiter
+        self._bytes += waiter.size
+        waiter.rank = (waiter.rank[0], next(self._arrivals))
+        if not self._serve_at_once(waiter, now):
+            read = Read(EMPTY_QUERY, partial(self._examine, waiter))
+            slot = self._pending.add(connection, read, size=REQUEST_BYTES, now=now)
+            self._await_read(waiter, slot)
+
+    def _check_memory(self, waiter: Waiter) -> None:
+        limits = self._parser.limits
+        most = limits.node_pending_bytes + WAITER_BYTES * limits.max_connections
+        if self._bytes + waiter.size > most:
+            raise CommandError(f"blocked clients exceed maximum allowed memory ({most} bytes)")
+
+    def _serve_at_once(self, waiter: Waiter, now: int) -> bool:
+        """Serves a call without a read index if an element is free; returns whether it did."""
+        is_next = not waiter.connection.has_unanswered
+        if not (waiter.demand.count and is_next and self._may_probe and self._can_serve):
+            return False
+        self.turns.expire(now)
+        for source in waiter.sources:
+            supply = self._probes.supply(source)
+            if supply and self.queues.first(source) is None:
+                share = self.turns.share(source, supply, now)
+                if share:
+                    self._serve(waiter, source, share, now)
+                    return True
+        return False
+
+    # ------------------------------------------------------------------ reading
+
+    def _await_read(self, waiter: Waiter, slot: ReplySlot) -> None:
+        slot.is_muted, waiter.slot = waiter.is_muted, slot
+        self._waits.begin_for_reply(slot, partial(self._read_ended, waiter))
+
+    def _examine(self, waiter: Waiter, _result: Reply) -> Reply:
+        self._probes.examine(waiter)
+        waiter.drop_read()
+        return None
+
+    def _read_again(self, waiter: Waiter, now: int) -> None:
+        """Answers a read from the node's state, which has passed the waiter's read index."""
+        connection = waiter.connection
+        parsed = self._parser.parse(waiter.command, waiter.arguments, connection.state, 0)
+        assert isinstance(parsed, Read)
+        read = Read(parsed.query, partial(self._take_result, waiter), parsed.may_take_long)
+        self._stop_waiting(connection, now)
+        slot = connection.new_slot(read, size=REQUEST_BYTES, now=now)
+        slot.read = read
+        connection.begin(slot)
+        connection.activate()
+        self._await_read(waiter, slot)
+
+    def _take_result(self, waiter: Waiter, result: Reply) -> Reply:
+        if isinstance(result, NullArray):
+            waiter.was_empty = True
+            waiter.drop_read()
+        elif waiter.slot is not None:
+            waiter.slot.measure(waiter.command, waiter.arguments, waiter.size)
+        return result
+
+    def _read_ended(self, waiter: Waiter, now: int) -> None:
+        if self._waiters.get(waiter.connection.id) is not waiter:
+            return
+        if waiter.slot is None and waiter.connection.final_reply is not None:
+            self._close_soon(waiter)
+        if waiter.slot is not None:  # it has the reply
+            self._finish(waiter, b"", now)
+        elif not self._is_permitted(waiter, now):
+            return
+        elif waiter.is_ending:
+            self._finish(waiter, waiter.last_reply, now)
+        elif waiter.is_due:
+            self._serve(waiter, waiter.sources[0], 1, now)
+        else:
+            self.queues.add(waiter)
+            self._wait(waiter)
+
+    # ------------------------------------------------------------------ serving
+
+    @property
+    def is_active(self) -> bool:
+        """Whether `advance` may have something to do."""
+        return bool(self._waiters or self._attempts.outcomes or self._attempts.lines)
+
+    @property
+    def _may_probe(self) -> bool:
+        return not self._replica.jobs.is_busy and not self._attempts.held
+
+    def deadline(self, now: int) -> int | None:
+        """Returns when to call `advance`, while `is_active`."""
+        if self._attempts.outcomes or self._attempts.lines:
+            return now
+        return now if self.queues.changed and self._may_probe else self.turns.deadline()
+
+    def advance(self, ready: GatewayReady, now: int) -> None:
+        """Handles the outcomes of attempts, and serves the queues of changed keys."""
+        attempts = self._attempts
+        outcomes, attempts.outcomes = attempts.outcomes, []
+        for outcome in outcomes:
+            self._take_outcome(outcome, now)
+        if attempts.held:
+            attempts.put_back_held(now)
+        if attempts.lines:
+            ready.audit, attempts.lines = (*ready.audit, *attempts.lines), []
+        self.turns.expire(now)
+        if not self._can_serve:
+            self.close_all()
+            self.queues.changed.clear()
+        elif self.queues.changed and self._may_probe:
+            changed, self.queues.changed = self.queues.changed, {}
+            for source in changed:
+                self._serve_queue(source, now)
+
+    def _serve_queue(self, source: Source, now: int) -> None:
+        waiter, supply = self.queues.first(source), self._probes.supply(source)
+        if waiter is None:
+            return
+        # After an attempt, an error may come from a state that is older than that attempt.
+        has_failed = waiter.demand.ends_on_error and not self.turns.has_claim(source)
+        serves_all = has_failed if supply is None else supply > 0 and not waiter.demand.count
+        while waiter is not None:
+            share = 1 if serves_all else self.turns.share(source, supply or 0, now)
+            if not share and not (supply == 0 and self.turns.take_wish(source)):
+                return
+            self._serve(waiter, source, max(1, share), now)
+            waiter = self.queues.first(source)
+
+    def _serve(self, waiter: Waiter, source: Source, share: int, now: int) -> None:
+        """Executes a call, or gives its client the turn. It may claim `share` elements."""
+        self.queues.remove(waiter)
+        waiter.is_due = False
+        elements = min(share, waiter.demand.count)
+        if not self._is_permitted(waiter, now):
+            return
+        if waiter.wants_turn:
+            turn = self.turns.hold(source, elements, now) if elements else self.turns.new_turn()
+            self._finish(waiter, encode_integer(turn), now)
+        elif elements:
+            self._attempts.submit(waiter, self.turns.claim(source, elements), now)
+            if waiter.connection.wait is None:
+                self._wait(waiter)
+        else:
+            self._read_again(waiter, now)
+
+    def _is_permitted(self, waiter: Waiter, now: int) -> bool:
+        """Returns whether the user may still make the call. If not, the waiter gets the error."""
+        try:
+            if not waiter.connection.state.is_trusted:
+                self._authorizer.check(waiter.connection, waiter.command, waiter.arguments, now)
+        except CommandError as error:
+            self._finish(waiter, encode_error(error.code, error.text), now)
+            return False
+        return True
+
+    def _take_outcome(self, outcome: AttemptOutcome, now: int) -> None:
+        waiter = outcome.waiter
+        if outcome.reply is OUTCOME_UNKNOWN:  # the node may never apply it
+            self.turns.release(outcome.turn)
+        if waiter.turn != outcome.turn:
+            self._attempts.discard(outcome)
+        elif outcome.encoded:
+            self._finish(waiter, outcome.encoded, now)
+        else:
+            waiter.turn, waiter.was_empty = 0, True
+            if waiter.is_ending:
+                self._finish(waiter, waiter.last_reply, now)
+            else:
+                self.queues.add(waiter)
+
+    def machine_replaced(self) -> None:
+        """Looks at all waiters again, because a snapshot has skipped events."""
+        self.turns.release_all()
+        self.queues.note_change_of_all()
+
+    # ------------------------------------------------------------------ the end
+
+    def unblock(self, connection_id: int, *, with_error: bool) -> bool:
+        """Ends a wait as if it had timed out, or with an error; returns whether there was one."""
+        waiter = self._waiters.get(connection_id)
+        if waiter is None or waiter.is_ending:
+            return False
+        waiter.end_with(_UNBLOCKED if with_error else 0 if waiter.wants_turn else NullArray())
+        self._waits.wake(waiter.connection, WaitReason.ELEMENT)
+        return True
+
+    def close_all(self) -> None:
+        """Closes the connections of all waiters. Attempts in flight still give their replies."""
+        for waiter in self._waiters.values():
+            if not waiter.is_closing:
+                self._close_soon(waiter)
+
+    def forget(self, connection: Connection) -> None:
+        """Removes the waiter of a client that has disconnected, before its wait is ended."""
+        waiter = self._waiters.get(connection.id)
+        if waiter is not None:
+            self._remove(waiter)
+
+    def _input_ended(self, waiter: Waiter) -> None:
+        """Ends the wait of a client that sends no more. It has probably gone."""
+        if waiter.demand.side is not None and not self._pending.is_leaving:
+            waiter.turn = 0  # so its element is put back
+        self._close_soon(waiter)
+
+    def _close_soon(self, waiter: Waiter) -> None:
+        waiter.is_closing = waiter.is_ending = True
+        waiter.last_reply = b""
+        self.queues.remove(waiter)
+        self._waits.wake(waiter.connection, WaitReason.ELEMENT)
+
+    def _wait(self, waiter: Waiter) -> None:
+        deadline = self._overdue_at(waiter) if waiter.is_ending else waiter.deadline
+        wait = Wait(WaitReason.ELEMENT, deadline, partial(self._wait_ended, waiter))
+        wait.on_input_end = partial(self._input_ended, waiter)
+        wait.input_bytes = _input_room(waiter.connection)
+        self._waits.begin(waiter.connection, wait)
+
+    def _overdue_at(self, waiter: Waiter) -> int:
+        return waiter.attempted_at + self._parser.limits.command_timeout_us
+
+    def _wait_ended(self, waiter: Waiter, now: int) -> None:
+        """Handles a timeout, or an end that `WaitList.wake` has brought forward."""
+        if self._waiters.get(waiter.connection.id) is not waiter:
+            return
+        is_timeout, waiter.is_ending = not waiter.is_ending, True
+        if waiter.turn:
+            if self._replica.is_working(now) and not self._pending.is_leaving:
+                waiter.attempted_at = now
+            if now < self._overdue_at(waiter):
+                self._wait(waiter)
+            else:
+                self._finish(waiter, UNKNOWN, now)
+        elif is_timeout and not self._was_empty(waiter):
+            self._serve(waiter, waiter.sources[0], 1, now)
+        else:
+            self._finish(waiter, waiter.last_reply, now)
+
+    def _was_empty(self, waiter: Waiter) -> bool:
+        return waiter.was_empty or (self._may_probe and self._probes.is_empty(waiter))
+
+    def _finish(self, waiter: Waiter, reply: bytes, now: int) -> None:
+        """Ends a call, with this reply unless it is empty. Only its last attempt is timed."""
+        connection = waiter.connection
+        began_at = waiter.attempted_at if waiter.turn else now
+        self._remove(waiter)
+        self._stop_waiting(connection, now)
+        if reply and not waiter.is_muted:
+            connection.answer_call(reply, waiter.command, waiter.arguments, waiter.size, began_at)
+        if waiter.is_closing:
+            _close(connection)
+        connection.activate()
+
+    def _remove(self, waiter: Waiter) -> None:
+        del self._waiters[waiter.connection.id]
+        self._bytes -= waiter.size
+        self.queues.remove(waiter)
+        waiter.turn = 0
+
+    def _stop_waiting(self, connection: Connection, now: int) -> None:
+        if connection.wait is not None:
+            connection.wait.on_end = None
+            self._waits.end(connection, now)
+
+
+def _close(connection: Connection) -> None:
+    """Ends a connection after its earlier replies. Requests behind the waiter are dropped."""
+    connection.unread.clear()
+    connection.final_reply = connection.final_reply or b""
+
+
+def _input_room(connection: Connection) -> int:
+    room = MAX_INPUT_BYTES
+    for arguments in connection.unread:
+        room -= pending_bytes(arguments) - REQUEST_BYTES
+        if room <= 0:
+            break
+    return room

@@ -1,0 +1,79 @@
+"""The idle waiters of one node: a queue for each source, the longest wait first."""
+
+from bisect import bisect_left, insort
+
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events import AllKeysChanged, KeyChanged
+from quorate.node.connections.waiter import Source, Waiter
+
+
+def _rank(waiter: Waiter) -> tuple[int, int]:
+    return waiter.rank
+
+
+class WaitQueues:
+    """A waiter leaves its queues for an attempt, and returns to its old place if that is empty.
+
+    Args:
+        interest: gets the keys that have a queue.
+
+    Attributes:
+        changed: the sources whose queues may be served, oldest first.
+    """
+
+    def __init__(self, interest: KeyInterest) -> None:
+        self.changed: dict[Source, None] = {}
+        self._interest = interest
+        self._queues: dict[Source, list[Waiter]] = {}
+        self._sources: dict[bytes, dict[Source, None]] = {}  # by key
+
+    def first(self, source: Source) -> Waiter | None:
+        """Returns the next waiter to serve; None if there is none."""
+        queue = self._queues.get(source)
+        return None if queue is None else queue[0]
+
+    def add(self, waiter: Waiter) -> None:
+        for source in waiter.sources:
+            if source not in self._queues:
+                self._open(source)
+            insort(self._queues[source], waiter, key=_rank)
+            self.changed[source] = None
+
+    def remove(self, waiter: Waiter) -> None:
+        """Removes a waiter, if it is in its queues."""
+        for source in waiter.sources:
+            queue = self._queues.get(source)
+            position = 0 if queue is None else bisect_left(queue, waiter.rank, key=_rank)
+            if queue is None or position == len(queue) or queue[position] is not waiter:
+                return
+            del queue[position]
+            if not queue:
+                self._close(source)
+
+    def note_change(self, source: Source) -> None:
+        if source in self._queues:
+            self.changed[source] = None
+
+    def take_event(self, event: KeyChanged | AllKeysChanged) -> None:
+        if isinstance(event, AllKeysChanged):
+            self.note_change_of_all()
+        elif event.key in self._sources:
+            self.changed.update(self._sources[event.key])
+
+    def note_change_of_all(self) -> None:
+        self.changed = dict.fromkeys(self._queues)
+
+    def _open(self, source: Source) -> None:
+        key = source[1][1]
+        self._queues[source] = []
+        self._sources.setdefault(key, {})[source] = None
+        self._interest.add(key)
+
+    def _close(self, source: Source) -> None:
+        key = source[1][1]
+        del self._queues[source]
+        del self._sources[key][source]
+        if not self._sources[key]:
+            del self._sources[key]
+        self.changed.pop(source, None)
+        self._interest.remove(key)

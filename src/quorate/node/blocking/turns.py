@@ -1,0 +1,173 @@
+"""Decides how many of the waiting elements this node may take.
+
+**No herd.** Each attempt *claims* elements until this node has applied it, and the node makes no
+attempt for a claimed element. A follower hears the outcome of an attempt earlier than that, while
+its state still shows the element.
+
+**Nodes take turns.** The leader sees an element first, and would win nearly every race. So all
+nodes note, in the order of the log, the nodes whose attempts found nothing. Each of these is *owed*
+one element, and the others leave that element alone for `TURN_US`. A node that has a waiter and
+sees another node win sends one attempt anyway, to be owed the next element.
+
+All of this is a hint. An attempt is safe at any time, and nodes may differ in their notes.
+"""
+
+from collections import OrderedDict
+from typing import Final, NamedTuple
+
+from quorate.kv.blocking import Attempted
+from quorate.node.blocking.queues import WaitQueues
+from quorate.node.connections.waiter import Source
+from quorate.raft.deadlines import earliest
+
+TURN_US: Final = 20_000
+"""How long an element is left for another node, or for a client that has got its turn."""
+MAX_NOTED_SOURCES: Final = 10_000
+"""Beyond it, the node forgets which nodes are owed an element of the source noted first."""
+MAX_OWED_NODES: Final = 16
+"""For one source. More can only be named by clients that invent their turns."""
+_NUMBER_BITS: Final = 32
+"""A turn is the id of its node, followed by a number of this length."""
+
+
+class _Claim(NamedTuple):
+    source: Source
+    elements: int
+
+
+class Turns:
+    """The claims of one node, and its notes on all nodes.
+
+    Args:
+        node: the id of this node.
+        queues: is told when a source may be served.
+    """
+
+    def __init__(self, node: int, queues: WaitQueues) -> None:
+        self._node = node
+        self._queues = queues
+        self._number = 0
+        self._claims: dict[int, _Claim] = {}  # by turn
+        self._claimed: dict[Source, int] = {}
+        self._held_until: OrderedDict[int, int] = OrderedDict()  # by turn of a client
+        self._left_until: OrderedDict[Source, int] = OrderedDict()
+        self._owed: OrderedDict[int, list[int]] = OrderedDict()  # by hash, since keys may be long
+        self._lost: set[Source] = set()  # another node has won since this one was last served
+
+    # ------------------------------------------------------------------ this node's share
+
+    def share(self, source: Source, supply: int, now: int) -> int:
+        """Returns how many of `supply` elements this node may claim now."""
+        claimed, owed = self._claimed.get(source, 0), self._owed.get(hash(source), [])
+        is_owed = self._node in owed
+        spare = supply - claimed - (len(owed) - is_owed)
+        if spare <= 0 and not claimed and is_owed and owed.index(self._node) < supply:
+            spare = 1
+        if spare <= 0 < supply - claimed:
+            self._left_until.setdefault(source, now + TURN_US)
+        else:
+            self._left_until.pop(source, None)
+        return max(0, spare)
+
+    def has_claim(self, source: Source) -> bool:
+        return source in self._claimed
+
+    def take_wish(self, source: Source) -> bool:
+        """Returns once whether to make an attempt on an empty source, to be owed an element."""
+        has_lost = source in self._lost
+        self._lost.discard(source)
+        is_owed = self._node in self._owed.get(hash(source), [])
+        return has_lost and not is_owed and not self.has_claim(source)
+
+    def new_turn(self) -> int:
+        """Returns a turn that claims nothing."""
+        self._number = self._number % (2**_NUMBER_BITS - 1) + 1
+        return self._node << _NUMBER_BITS | self._number
+
+    def claim(self, source: Source, elements: int) -> int:
+        """Claims elements until the attempt with the returned turn is applied."""
+        turn = self.new_turn()
+        self._claims[turn] = _Claim(source, elements)
+        self._claimed[source] = self._claimed.get(source, 0) + elements
+        self._lost.discard(source)
+        return turn
+
+    def hold(self, source: Source, elements: int, now: int) -> int:
+        """Does what `claim` does, for at most `TURN_US`: a client may never make its attempt."""
+        self.expire(now)
+        turn = self.claim(source, elements)
+        self._held_until[turn] = now + TURN_US
+        return turn
+
+    def release(self, turn: int) -> None:
+        """Ends the claim of a turn, if it still has one."""
+        claim = self._claims.pop(turn, None)
+        if claim is None:
+            return
+        self._held_until.pop(turn, None)
+        self._claimed[claim.source] -= claim.elements
+        if not self._claimed[claim.source]:
+            del self._claimed[claim.source]
+        self._queues.note_change(claim.source)
+
+    def release_all(self) -> None:
+        """Ends all claims, because a snapshot may cover their attempts."""
+        for turn in [*self._claims]:
+            self.release(turn)
+
+    # ------------------------------------------------------------------ the other nodes
+
+    def note(self, attempt: Attempted) -> None:
+        """Handles an attempt of any node."""
+        self.release(attempt.turn)
+        node = attempt.turn >> _NUMBER_BITS
+        for probe in attempt.sources:
+            source = (attempt.database, probe)
+            if attempt.was_empty:
+                self._owe(source, node)
+            elif self._settle(source, node):
+                self._left_until.pop(source, None)  # the next node gets its full time
+            has_lost = not attempt.was_empty and node != self._node
+            if has_lost and self._queues.first(source) is not None:
+                self._note_loss(source)
+            self._queues.note_change(source)
+
+    def _owe(self, source: Source, node: int) -> None:
+        owed = self._owed.setdefault(hash(source), [])
+        if node not in owed and len(owed) < MAX_OWED_NODES:
+            owed.append(node)
+        if len(self._owed) > MAX_NOTED_SOURCES:
+            self._owed.popitem(last=False)
+
+    def _settle(self, source: Source, node: int) -> bool:
+        """Notes that a node is owed nothing any more; returns whether it was before."""
+        owed = self._owed.get(hash(source))
+        if owed is None or node not in owed:
+            return False
+        owed.remove(node)
+        if not owed:
+            del self._owed[hash(source)]
+        return True
+
+    def _note_loss(self, source: Source) -> None:
+        if len(self._lost) >= MAX_NOTED_SOURCES:
+            self._lost.clear()
+        self._lost.add(source)
+
+    # ------------------------------------------------------------------ time
+
+    def deadline(self) -> int | None:
+        """Returns when to call `expire`."""
+        held, left = self._held_until.values(), self._left_until.values()
+        return earliest(next(iter(held), None), next(iter(left), None))
+
+    def expire(self, now: int) -> None:
+        """Ends the turns of clients and of other nodes that have not used them in time."""
+        while self._held_until and next(iter(self._held_until.values())) <= now:
+            self.release(next(iter(self._held_until)))
+        while self._left_until and next(iter(self._left_until.values())) <= now:
+            source, _ = self._left_until.popitem(last=False)
+            others = [node for node in self._owed.get(hash(source), []) if node != self._node]
+            if others:
+                self._settle(source, others[0])
+            self._queues.note_change(source)

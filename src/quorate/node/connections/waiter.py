@@ -1,0 +1,117 @@
+"""One blocking call of one connection. `node.blocking` leads it to its reply."""
+
+from typing import Final
+
+from quorate.kv.table.definition import Command
+from quorate.kv.table.demand import Demand, Probe
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.protocol.replies import NULL_ARRAY, Reply
+from quorate.wire.resp_reply import encode_reply
+
+Source = tuple[int, Probe]
+"""Where elements are taken: the number of a database, and one of `Demand.sources`."""
+
+_SOURCE_BYTES: Final = 600
+"""The memory of a queue with one waiter."""
+
+
+class Waiter:
+    """A call that has no reply yet.
+
+    Args:
+        size: the memory of the call.
+        since: when it began to wait, in microseconds.
+        deadline: when it times out; None if it never does.
+        wants_turn: whether the client makes the attempts itself (`QUORATE.AWAIT`).
+
+    Attributes:
+        sources: where it waits, each once.
+        size: its memory, including that of its queues.
+        rank: its place in every queue.
+        is_muted: whether the client wants no reply.
+        slot: that of its read under way; None if there is none, or if that read found nothing.
+        is_due: whether it has to be executed, whatever its sources hold.
+        was_empty: whether all sources were empty at one instant since it arrived. Only then is
+            nil a true reply.
+        turn: that of its attempt in flight; 0 if there is none.
+        attempted_at: when that attempt began.
+        is_ending: whether it takes `last_reply` unless the attempt in flight finds something.
+        last_reply: encoded; empty if the connection is closed without a reply.
+        is_closing: whether the connection ends with this call.
+    """
+
+    __slots__ = (
+        "arguments",
+        "attempted_at",
+        "command",
+        "connection",
+        "database",
+        "deadline",
+        "demand",
+        "is_closing",
+        "is_due",
+        "is_ending",
+        "is_muted",
+        "last_reply",
+        "rank",
+        "size",
+        "slot",
+        "sources",
+        "turn",
+        "wants_turn",
+        "was_empty",
+    )
+
+    def __init__(
+        self,
+        connection: Connection,
+        command: Command,
+        arguments: list[bytes],
+        demand: Demand,
+        *,
+        size: int,
+        since: int,
+        deadline: int | None,
+        wants_turn: bool = False,
+    ) -> None:
+        self.connection = connection
+        self.command = command
+        self.database = connection.state.database or 0
+        self.set_call(arguments, demand)
+        self.size = size + _SOURCE_BYTES * len(self.sources)
+        self.rank = (since, 0)
+        self.deadline = deadline
+        self.wants_turn = wants_turn
+        self.is_muted = connection.state.muted_requests != 0
+        self.slot: ReplySlot | None = None
+        self.is_due = False
+        self.was_empty = False
+        self.turn = 0
+        self.attempted_at = 0
+        self.is_ending = False
+        self.last_reply = encode_reply(NULL_ARRAY, connection.state.protocol)
+        self.is_closing = False
+
+    def set_call(self, arguments: list[bytes], demand: Demand) -> None:
+        """Sets what the waiter executes, while it is in no queue."""
+        self.arguments = arguments
+        self.demand = demand
+        self.sources: list[Source] = [
+            (self.database, probe) for probe in dict.fromkeys(demand.sources)
+        ]
+
+    def drop_read(self) -> None:
+        """Keeps the result of the read under way from the client, which goes on waiting."""
+        assert self.slot is not None
+        self.slot.is_muted, self.slot = True, None
+
+    def end_with(self, reply: Reply) -> None:
+        """Sets `last_reply`, unless the call is ending already."""
+        if not self.is_ending:
+            self.is_ending = True
+            self.last_reply = encode_reply(reply, self.connection.state.protocol)
+
+
+def deadline_after(timeout_ms: int, now: int) -> int | None:
+    """Returns when a timeout ends; None for 0, which means no limit."""
+    return now + 1000 * timeout_ms if timeout_ms else None

@@ -1,0 +1,163 @@
+"""However a wait ends, no element is lost with it."""
+
+import pytest
+from tests.node.blocking.queue_cluster import MS
+from tests.node.cluster import SECOND
+
+from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS
+from quorate.node.blocking.clients import MAX_INPUT_BYTES
+
+
+def kill(cluster, client):
+    assert cluster.call(f"CLIENT KILL ID {client.id}", client.server) == 1
+
+
+each_departure = pytest.mark.parametrize(
+    "leave",
+    [lambda _, client: client.close(), lambda _, client: client.finish(), kill],
+    ids=["reset", "end of input", "kill"],
+)
+
+
+@each_departure
+def test_idle_waiter_that_has_gone_takes_nothing(cluster, leave):
+    waiter = cluster.send(cluster.follower, "BLPOP k 0", "SET behind 1")
+    leave(cluster, waiter)
+    cluster.settle()
+    cluster.call("RPUSH k x")
+    assert (waiter.is_closed, waiter.take()) == (True, b"")
+    assert (cluster.call("KEYS *"), cluster.attempts()) == ([b"k"], 0)
+    assert not cluster.follower.node.gateway.interest.is_active
+
+
+@each_departure
+def test_elements_of_closed_connections_return_in_their_order(cluster, leave):
+    waits = ["BLPOP k 0", "BLMPOP 0 1 k LEFT COUNT 2", "BRPOP k 0", "BLPOP k 0"]
+    waiters = cluster.with_attempts_in_flight(waits, "RPUSH k a b c d e f")
+    assert cluster.call("LRANGE k 0 -1") == [b"e"]
+    for waiter in waiters:
+        leave(cluster, waiter)
+    cluster.release()
+    assert cluster.call("LRANGE k 0 -1") == [b"a", b"b", b"c", b"d", b"e", b"f"]
+    assert cluster.info(cluster.follower, "put_back_elements") == 5
+
+
+def test_element_is_held_until_the_later_attempt_has_its_outcome(cluster):
+    waiters = cluster.with_attempts_in_flight(["BLPOP k 0"] * 2, "RPUSH k a")
+    cluster.call("RPUSH k b")
+    for waiter in waiters:
+        waiter.close()
+    first, second = cluster.take_held()
+    cluster.hand_over(first)
+    cluster.release()
+    assert cluster.call("LLEN k") == 0
+    cluster.hand_over(second)
+    cluster.settle()
+    assert cluster.call("LRANGE k 0 -1") == [b"a", b"b"]
+
+
+def test_members_return_with_their_scores_and_serve_the_next_waiter(cluster):
+    waits = ["BZPOPMAX k 0", "BZMPOP 0 1 k MIN COUNT 2", "BZPOPMIN k 0"]
+    *gone, last = cluster.with_attempts_in_flight(waits, "ZADD k 1 a 2.5 b inf c")
+    for waiter in gone:
+        waiter.close()
+    cluster.release()
+    cluster.run(5 * MS)
+    assert last.take_replies() == [[b"k", b"a", b"1"]]
+    assert cluster.call("ZRANGE k 0 -1 WITHSCORES") == [b"b", b"2.5", b"c", b"inf"]
+
+
+def test_large_pop_returns_in_parts(cluster):
+    numbers = [b"%d" % number for number in range(MAX_PUT_BACK_ELEMENTS + 1)]
+    push = f"RPUSH k {b' '.join(numbers).decode()}"
+    (waiter,) = cluster.with_attempts_in_flight(["BLMPOP 0 1 k LEFT COUNT 9999"], push)
+    waiter.close()
+    cluster.release()
+    assert cluster.call("LRANGE k 0 -1") == numbers
+
+
+def test_element_that_cannot_return_is_reported(cluster):
+    (waiter,) = cluster.with_attempts_in_flight(["BLPOP k 0"], "RPUSH k a")
+    waiter.close()
+    cluster.call("SET k string")
+    cluster.release()
+    assert cluster.info(cluster.follower, "put_back_failures") == 1
+    assert "what BLPOP took from 'k'" in cluster.follower.audit[-1]
+
+
+def test_move_in_flight_is_answered_after_the_end_of_the_input(cluster):
+    (waiter,) = cluster.with_attempts_in_flight(["BRPOPLPUSH k to 0"], "RPUSH k a")
+    waiter.finish()
+    cluster.settle()
+    cluster.release()
+    assert (waiter.take_replies(), waiter.is_closed) == ([b"a"], True)
+
+
+def test_element_wins_over_the_timeout(cluster):
+    (waiter,) = cluster.with_attempts_in_flight(["BLPOP k 0.1"], "RPUSH k a")
+    cluster.run(200 * MS)
+    assert not waiter.take()
+    cluster.release()
+    assert waiter.take_replies() == [[b"k", b"a"]]
+
+
+def test_overdue_attempt_is_unknown_and_its_element_returns(cluster):
+    (waiter,) = cluster.with_attempts_in_flight(["BLPOP k 0.1"], "RPUSH k a")
+    cluster.run(3 * SECOND)
+    assert waiter.take().startswith(b"-UNKNOWN")
+    cluster.release()
+    cluster.run(SECOND)
+    assert cluster.call("LRANGE k 0 -1") == [b"a"]
+
+
+def test_node_reads_behind_a_waiter_up_to_a_limit(cluster):
+    waiter = cluster.send(cluster.follower, "BLPOP k 0", "PING")
+    gateway = cluster.follower.node.gateway
+    assert not gateway.is_congested(waiter.id)
+    waiter.send("ECHO", b"x" * MAX_INPUT_BYTES)
+    cluster.settle()
+    assert gateway.is_congested(waiter.id)
+    cluster.call("RPUSH k a")
+    assert len(waiter.take_replies()) == 3
+
+
+@pytest.mark.parametrize(
+    ("reason", "reply"),
+    [("", b"*-1\r\n"), ("error", b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n")],
+)
+def test_client_unblock(cluster, reason, reply):
+    waiter = cluster.send(cluster.follower, "BLPOP k 0", "PING")
+    assert cluster.call(f"CLIENT UNBLOCK {waiter.id} {reason}", cluster.follower) == 1
+    assert waiter.take() == reply + b"+PONG\r\n"
+    assert cluster.call(f"CLIENT UNBLOCK {waiter.id} {reason}", cluster.follower) == 0
+    assert "TIMEOUT or ERROR" in str(cluster.call("CLIENT UNBLOCK 1 now"))
+
+
+def test_shutdown_closes_idle_waiters_and_finishes_attempts_and_returns(cluster):
+    served, gone, idle = cluster.with_attempts_in_flight(["BLPOP k 0"] * 3, "RPUSH k a b")
+    gone.close()
+    node = cluster.follower.node
+    node.leave()
+    served.finish()  # as the driver does with every connection
+    cluster.settle()
+    assert (idle.is_closed, idle.take(), node.gateway.is_idle) == (True, b"", False)
+    cluster.release()
+    assert (served.is_closed, served.take_replies()) == (True, [[b"k", b"a"]])
+    assert node.gateway.is_idle
+    assert cluster.call("LRANGE k 0 -1") == [b"b"]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        lambda cluster: cluster.isolate(cluster.follower.id),
+        lambda cluster: cluster.follower.node.quarantine("it differs", cluster.now),
+        lambda cluster: cluster.follower.node.removed(),
+    ],
+    ids=["cut off", "quarantined", "removed"],
+)
+def test_node_that_cannot_serve_closes_its_waiters(cluster, fault):
+    waiter = cluster.send(cluster.follower, "BLPOP k 0", "PING")
+    fault(cluster)
+    cluster.run(5 * SECOND)
+    assert (waiter.is_closed, waiter.take()) == (True, b"")
