@@ -206,8 +206,7 @@ class Replica(Generic[QueryT, ResultT]):
     def take_reports(self, now: int) -> list[Report]:
         """Applies committed entries; returns the reports on operations and reads."""
         jobs = self.jobs
-        if self._next_deadline_ms is not None and not jobs.is_busy:
-            self.state.set_time(self._raft.time_ms(now))
+        self._set_time(now, is_needed=self._next_deadline_ms is not None)
         reads: list[Report] = []
         while True:
             ticket = self._reads.request_index()
@@ -229,8 +228,7 @@ class Replica(Generic[QueryT, ResultT]):
             reads += self._reads.take_ready(self.state.last_applied)
             if not self._reads.needs_index:
                 break
-        if reads and self._next_deadline_ms is None and not jobs.is_busy:
-            self.state.set_time(self._raft.time_ms(now))  # for the idle times of consumers
+        self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
         self._submissions.interrupt_if_deposed()
         if self.state.is_entry_open:
             self._raft.postpone_forwards(now)
@@ -241,6 +239,11 @@ class Replica(Generic[QueryT, ResultT]):
             *reads,
             *self._reads_before_writes.take_answered(),
         ]
+
+    def _set_time(self, now: int, *, is_needed: bool) -> None:
+        """Lets reads see the present time: for keys that expire, and idle times of consumers."""
+        if is_needed and not self.jobs.is_busy:
+            self.state.set_time(self._raft.time_ms(now))
 
     def _apply_portion(self, entries: tuple[Entry, ...], now: int) -> None:
         """Applies entries until the slice is over, and hands the rest back to Raft."""

@@ -64,12 +64,16 @@ def test_waiter_that_loses_a_race_keeps_its_place(cluster):
     assert (first.take_replies(), second.take()) == ([[b"k", b"b"]], b"")
 
 
-def test_follower_makes_no_attempt_for_an_element_that_it_has_popped(cluster):
-    first, _ = cluster.with_attempts_in_flight(["BLPOP k 0"] * 2, "RPUSH k a")
+def test_follower_makes_no_attempt_on_a_state_before_its_last_one(cluster):
+    first, _ = (cluster.send(cluster.follower, "BLPOP k 0") for _ in range(2))
+    cluster.holds = lambda packet: isinstance(packet.message, Forward)
+    cluster.call("RPUSH k a")
+    cluster.loses = lambda packet: (
+        packet.to == cluster.follower.id and isinstance(packet.message, AppendEntries)
+    )
     cluster.release()
-    cluster.send(cluster.follower, "BLPOP k 0")
     assert first.take_replies() == [[b"k", b"a"]]
-    assert cluster.attempts() == 2
+    assert cluster.attempts() == 1
 
 
 def test_nodes_take_turns(cluster):

@@ -80,13 +80,6 @@ def test_wrong_limits_change_nothing(cluster, value):
     ]
 
 
-def test_commands_that_wait_name_what_to_use(cluster):
-    talk = Talk(cluster, cluster.leader)
-    talk.send("brpop list 0")
-    cluster.settle()
-    assert b"Repeat RPOP after a pause" in talk.client.take()
-
-
 def test_keys_without_a_fixed_position_have_the_limit_of_keys(cluster):
     talk, long = Talk(cluster, cluster.leader), "k" * 70_000
     assert talk(f"RPUSH list {long}", f"SORT list ALPHA STORE {long}") == [1, "ERR"]

@@ -33,6 +33,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
+from quorate.node.serving.state import ServingState
 from quorate.protocol.status import Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
@@ -123,6 +124,7 @@ class World:
         parts = SimpleNamespace(
             replica=replica, limits=LIMITS, statistics=statistics, logins=logins, meter=Meter()
         )
+        parts.overview = SimpleNamespace(serving=ServingState(""))
         self.gateway = Gateway(replica, own_session, parts, LIMITS)
         self.connections = [self.connect() for _ in range(3)]
 

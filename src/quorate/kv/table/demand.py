@@ -15,6 +15,7 @@ from quorate.kv.errors import CommandError
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.integers import MAX_INTEGER
 
+_SAFE_DIGITS: Final = 9
 _LONGEST_TIMEOUT_MS: Final = MAX_INTEGER - 2**41
 """Redis refuses a timeout that overflows when the Unix time is added."""
 
@@ -64,14 +65,12 @@ It may raise the `CommandError` of a wrong call.
 
 def parse_timeout_s(argument: bytes) -> int:
     """Returns a timeout that is given in seconds, in milliseconds."""
+    if len(argument) <= _SAFE_DIGITS and argument.isdigit():  # by far the most frequent
+        return 1000 * int(argument)
     seconds = parse_double(argument, may_saturate=True)
     if seconds is None:
         raise CommandError("timeout is not a float or out of range")
-    return checked_timeout(math.ceil(max(-1.0, min(1000 * seconds, float(MAX_INTEGER)))))
-
-
-def checked_timeout(timeout_ms: int) -> int:
-    """Returns a timeout, or refuses it as Redis does."""
+    timeout_ms = math.ceil(max(-1.0, min(1000 * seconds, float(MAX_INTEGER))))
     if timeout_ms < 0:
         raise CommandError("timeout is negative")
     if timeout_ms > _LONGEST_TIMEOUT_MS:
