@@ -4,7 +4,7 @@ import msgspec
 from tests.raft.cluster import Cluster
 
 from quorate.codec.peer import decode_message
-from quorate.raft.leader.leader import COMMIT_NOTICE_US
+from quorate.raft.leader.leader import COMMIT_NOTICE_US, QUIET_US
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 
@@ -39,6 +39,12 @@ def test_only_the_follower_that_asks_is_told():
     assert cluster[1].raft.deadline() == cluster[1].now + COMMIT_NOTICE_US
     assert [packet.to for packet in let_pass(cluster, COMMIT_NOTICE_US)] == [2]
     assert (cluster[2].raft.commit_index, cluster[3].raft.commit_index) == (index, index - 1)
+
+
+def test_commit_after_a_pause_is_reported_at_once():
+    cluster = with_listener(2)
+    let_pass(cluster, QUIET_US)
+    assert commit(cluster) == cluster[2].raft.commit_index
 
 
 def test_writes_in_sequence_cause_no_further_request():

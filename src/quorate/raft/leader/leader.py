@@ -42,6 +42,8 @@ COMMIT_NOTICE_US = 1_000
 
 Until then a new entry may carry it, so a busy leader sends no further message.
 """
+QUIET_US = 10_000
+"""A commit after a pause of this length is reported at once: no entry is likely to follow."""
 
 
 class LeadershipTransfer:
@@ -109,6 +111,7 @@ class Leader:
         self._time_at_election_ms = max(time_ms, persistence.log.last_time_ms)
         self._wanted_index = 0
         self._notice_at: int | None = None
+        self._committed_at = now
         self._spares = Spares(settings.spare_delay_us)
         self.reads = ReadRounds()
         self.progress: dict[NodeId, Progress] = {}
@@ -349,9 +352,10 @@ class Leader:
 
     def committed(self, now: int) -> None:
         """Notes that the commit index has advanced."""
+        is_quiet, self._committed_at = now >= self._committed_at + QUIET_US, now
         for progress in self.progress.values():
             if progress.wants_commits:
-                self._notice_at = now + COMMIT_NOTICE_US
+                self._notice_at = now if is_quiet else now + COMMIT_NOTICE_US
 
     def _give_notice(self, commit_index: int) -> None:
         """Lets the followers that want commits get this one. If idle, it spares none of them."""
