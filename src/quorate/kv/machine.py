@@ -25,6 +25,7 @@ from quorate.kv.data.keyspace import (
     LARGEST_VALUE_BYTES,
     Keyspace,
 )
+from quorate.kv.data.script_store import ScriptFigures
 from quorate.kv.errors import CommandError, out_of_memory
 from quorate.kv.eviction.evictor import Evictor
 from quorate.kv.formats import short_writes
@@ -112,6 +113,7 @@ class KeyValueMachine:
         self._evictor = Evictor(self._context, self._count_steps)
         self._set_users(FIRST_USERS)
         self._noted_counts: dict[int, tuple[int, int, int]] = {}
+        self._last_figures = ScriptFigures(), 0
         self._note_figures()
 
     # ------------------------------------------------------------------ entries
@@ -470,7 +472,7 @@ class KeyValueMachine:
 
         Args:
             is_entry_open: whether an entry is paused; if so, the figures are from before that
-                entry.
+                entry. Those of scripts and of freeing are from the last call between two entries.
         """
         keyspace = self._keyspace
         if is_entry_open:
@@ -479,9 +481,8 @@ class KeyValueMachine:
         else:
             counts = [database.counts() for database in keyspace.databases]
             size, settings = keyspace.size, keyspace.settings
-        return Figures(
-            counts, size, settings, keyspace.scripts.figures(), keyspace.waiting_to_be_freed
-        )
+            self._last_figures = keyspace.scripts.figures(), keyspace.waiting_to_be_freed
+        return Figures(counts, size, settings, *self._last_figures)
 
     def _note_figures(self) -> None:
         keyspace = self._keyspace
