@@ -12,7 +12,7 @@ from quorate import Clerk
 PAGE = REFERENCE / "python.md"
 TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MULTILINE)
 """A table with the name of a class in its heading."""
-HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct")
+HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct", "stream")
 
 
 def row(name: str, method: Callable[..., object]) -> str:

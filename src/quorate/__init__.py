@@ -40,8 +40,16 @@ if TYPE_CHECKING:
     )
     from quorate.client.clerk.handles.sets import SetHandle
     from quorate.client.clerk.handles.sorted_sets import Scored, SortedSetHandle
+    from quorate.client.clerk.handles.streams import (
+        ClaimedItems,
+        PendingItem,
+        StreamHandle,
+        StreamItem,
+    )
+    from quorate.client.clerk.subscriptions import AsyncSubscription, Subscription
     from quorate.client.clerk.transactions import AsyncTransaction, Transaction
     from quorate.client.core.clerk.pending import Pending
+    from quorate.client.core.clerk.waiting import ChannelMessage
     from quorate.client.core.errors import (
         AccessError,
         AuthenticationError,
@@ -62,6 +70,7 @@ if TYPE_CHECKING:
         UnavailableError,
         WrongClusterError,
     )
+    from quorate.client.core.pipelines.subscriber import MessageGap
     from quorate.client.core.settings import ClerkSettings
     from quorate.client.redis_py.blocking import Redis as Redis
     from quorate.server.replicated_machine import ReplicatedMachine
@@ -70,9 +79,12 @@ __all__ = [
     "AccessError",
     "Async",
     "AsyncClerk",
+    "AsyncSubscription",
     "AsyncTransaction",
     "AuthenticationError",
     "Blocking",
+    "ChannelMessage",
+    "ClaimedItems",
     "Clerk",
     "ClerkError",
     "ClerkSettings",
@@ -83,6 +95,7 @@ __all__ = [
     "InAsyncTransaction",
     "InTransaction",
     "ListHandle",
+    "MessageGap",
     "Nearby",
     "NoPermissionError",
     "NotExecutedError",
@@ -90,6 +103,7 @@ __all__ = [
     "OutcomeUnknownError",
     "PartlyExecutedError",
     "Pending",
+    "PendingItem",
     "PlacesHandle",
     "ReplicatedMachine",
     "ReplyLostError",
@@ -99,6 +113,9 @@ __all__ = [
     "SessionMisusedError",
     "SetHandle",
     "SortedSetHandle",
+    "StreamHandle",
+    "StreamItem",
+    "Subscription",
     "TlsError",
     "TooManyCallsError",
     "TooManySessionsError",
@@ -116,8 +133,10 @@ _HOMES = (
     "client.clerk.handles.modes",
     "client.clerk.handles.geo",
     "client.clerk.handles.sorted_sets",
+    "client.clerk.handles.streams",
     "client.clerk.handles.source",
     "client.clerk.transactions",
+    "client.clerk.subscriptions",
     "client.clerk.blocking",
     "client.clerk.asynchronous",
     "server.replicated_machine",

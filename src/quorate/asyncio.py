@@ -3,10 +3,10 @@
 from importlib import import_module
 from typing import Any
 
-from quorate.client.redis_py.asynchronous import Redis
+from quorate.client.redis_py.asynchronous import BlockingConnectionPool, ConnectionPool, Redis
 from quorate.client.redis_py.names import attribute_of
 
-__all__ = ["Redis", "StrictRedis", "from_url"]
+__all__ = ["BlockingConnectionPool", "ConnectionPool", "Redis", "StrictRedis", "from_url"]
 
 StrictRedis = Redis
 from_url = Redis.from_url

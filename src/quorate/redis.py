@@ -4,10 +4,17 @@ from importlib import import_module
 from typing import Any
 
 from quorate import asyncio
-from quorate.client.redis_py.blocking import Redis
+from quorate.client.redis_py.blocking import BlockingConnectionPool, ConnectionPool, Redis
 from quorate.client.redis_py.names import attribute_of
 
-__all__ = ["Redis", "StrictRedis", "asyncio", "from_url"]
+__all__ = [
+    "BlockingConnectionPool",
+    "ConnectionPool",
+    "Redis",
+    "StrictRedis",
+    "asyncio",
+    "from_url",
+]
 
 StrictRedis = Redis
 from_url = Redis.from_url

@@ -27,7 +27,7 @@ class AsyncDriver:
 
     def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._tls = access.tls
-        self._core = ClerkCore(servers, random.Random(), settings, access.login)
+        self.core = ClerkCore(servers, random.Random(), settings, access.login)
         self._connect_timeout_s = settings.connect_timeout_us / 1_000_000
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting: dict[Ticket, asyncio.Future[Any]] = {}
@@ -39,9 +39,9 @@ class AsyncDriver:
         self._closing: set[asyncio.Future[None]] = set()
 
     async def execute(self, operation: Operation[Result], seconds: float | None) -> Result:
-        loop = self._running_loop()
+        loop = self.running_loop()
         now = loop_time_us(loop)
-        ticket = self._core.call(operation, now, deadline_after(seconds, now))
+        ticket = self.core.call(operation, now, deadline_after(seconds, now))
         future: asyncio.Future[Result | ClerkError] = loop.create_future()
         self._waiting[ticket] = future
         self._schedule_turn(loop)
@@ -49,15 +49,15 @@ class AsyncDriver:
             result = await future
         finally:
             if self._waiting.pop(ticket, None) is not None:  # the caller was cancelled
-                self._core.abandon(ticket, loop_time_us(loop))
+                self.core.abandon(ticket, loop_time_us(loop))
                 self._schedule_turn(loop)
         if isinstance(result, ClerkError):
             raise result
         return result
 
     async def close(self) -> None:
-        loop = self._running_loop()
-        self._core.close(loop_time_us(loop))
+        loop = self.running_loop()
+        self.core.close(loop_time_us(loop))
         self._turn(loop)
         if self._timer is not None:
             self._timer.cancel()
@@ -68,26 +68,25 @@ class AsyncDriver:
     # ------------------------------------------------------------------ events of a connection
 
     def received(self, number: int, replies: list[ReceivedReply]) -> None:
-        loop = self._running_loop()
+        loop = self.running_loop()
         now = loop_time_us(loop)
         if number in self._connections:
             self._connections[number].take_progress()  # resets it: progress is reported next
-        self._core.progressed(number, now)
+        self.core.progressed(number, now)
         for reply in replies:
-            self._core.received(number, reply, now)
+            self.core.received(number, reply, now)
         self._turn(loop)
 
     def lost(self, number: int, reason: str, *, is_tls_problem: bool = False) -> None:
-        loop = self._running_loop()
-        self._core.connection_lost(
-            number, loop_time_us(loop), reason, is_tls_problem=is_tls_problem
-        )
+        loop = self.running_loop()
+        self.core.connection_lost(number, loop_time_us(loop), reason, is_tls_problem=is_tls_problem)
         self._turn(loop)
 
     # ------------------------------------------------------------------ actions that the core
     # requests
 
-    def _running_loop(self) -> asyncio.AbstractEventLoop:
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        """Returns the running loop; raises `RuntimeError` if the first call had another."""
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop = loop
@@ -103,7 +102,7 @@ class AsyncDriver:
 
     def _turn(self, loop: asyncio.AbstractEventLoop) -> None:
         self._is_turn_due = False
-        ready = self._core.take_ready()
+        ready = self.core.take_ready()
         for number in ready.disconnect:
             self._disconnect(number)
         for to in ready.connect:
@@ -118,7 +117,7 @@ class AsyncDriver:
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop) -> None:
         """Sets the timer to the core's deadline, unless it fires earlier, which is harmless."""
-        deadline = self._core.deadline()
+        deadline = self.core.deadline()
         if deadline is None or (self._timer is not None and self._timer_at <= deadline):
             return
         if self._timer is not None:
@@ -131,12 +130,12 @@ class AsyncDriver:
         now = loop_time_us(loop)
         for number, connection in self._connections.items():
             if connection.take_progress():
-                self._core.progressed(number, now)
-        self._core.wake(now)
+                self.core.progressed(number, now)
+        self.core.wake(now)
         self._turn(loop)
 
     async def _connect(self, to: Connect) -> None:
-        loop = self._running_loop()
+        loop = self.running_loop()
         connection = AsyncConnection(to.server, self._tls, _Listener(self, to.number))
         try:
             await connection.open(timeout_s=self._connect_timeout_s)
@@ -147,7 +146,7 @@ class AsyncDriver:
             self._abort(connection)
             return
         self._connections[to.number] = connection
-        self._core.connected(to.number, loop_time_us(loop))
+        self.core.connected(to.number, loop_time_us(loop))
         self._turn(loop)
 
     def _disconnect(self, number: int) -> None:

@@ -4,16 +4,19 @@
 # ruff: noqa: ASYNC109
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Self, TypeVar
 
 from quorate.client.clerk.async_driver import AsyncDriver, loop_time_us
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.handles.modes import Async
+from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.transactions import AsyncTransaction, run_async_transaction
+from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
 from quorate.client.connection.access import Access
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.settings import ClerkSettings
 
 Result = TypeVar("Result")
@@ -31,11 +34,13 @@ class AsyncClerk(BaseClerk[Async]):
     asynchronous iterator. A call in another event loop than the first raises `RuntimeError`.
 
     The Clerk connects at the first call. Any number of tasks may call it concurrently; they share
-    one connection and one session. Cancelling a call ends it like a timeout.
+    one connection and one session, except for calls with `wait` and subscriptions. Cancelling a
+    call ends it like a timeout.
     """
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._driver = AsyncDriver(servers, access, settings)
+        self._waiting = AsyncWaitingDriver(self._driver, servers, access, settings)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
@@ -45,7 +50,23 @@ class AsyncClerk(BaseClerk[Async]):
         return method
 
     def _mode(self, timeout: float | None) -> Async:
-        return Async(lambda operation: self._driver.execute(operation, timeout))
+        def execute(operation: Operation[OperationResult]) -> Awaitable[OperationResult]:
+            return (self._waiting if operation.waits else self._driver).execute(operation, timeout)
+
+        return Async(execute)
+
+    async def subscribe(
+        self,
+        *channels: bytes | str,
+        patterns: Iterable[bytes | str] = (),
+        timeout: float | None = None,
+    ) -> AsyncSubscription:
+        """Returns a subscription that gets every message published from now on, or a gap.
+
+        A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
+        """
+        commands = subscribe_commands(channels, patterns)
+        return AsyncSubscription(await self._waiting.subscribe(commands, timeout))
 
     async def transaction(
         self,
@@ -76,8 +97,9 @@ class AsyncClerk(BaseClerk[Async]):
         return await run_async_transaction(change, execute)
 
     async def close(self) -> None:
-        """Closes the connection. Calls in progress end as if they had timed out."""
+        """Closes the connections. Calls in progress end as if they had timed out."""
         await self._driver.close()
+        await self._waiting.close()
 
     async def __aenter__(self) -> Self:
         return self

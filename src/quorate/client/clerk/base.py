@@ -206,6 +206,13 @@ class BaseClerk(HandleSource[Mode_co]):
         """
         return run_script(source, keys, arguments), timeout
 
+    @ClerkMethod
+    def publish(
+        self, channel: bytes | str, data: bytes | str, *, timeout: float | None = None
+    ) -> Timed[int]:
+        """Sends a message to the subscribers of `channel` on all nodes; returns their number."""
+        return operations.publish(channel, data), timeout
+
     @overload
     def scan(
         self: "BaseClerk[Blocking]", prefix: bytes | str = b"", *, timeout: float | None = None

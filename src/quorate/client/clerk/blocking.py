@@ -1,15 +1,18 @@
 """The blocking Clerk."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Self, TypeVar
 
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.blocking_driver import BlockingDriver
 from quorate.client.clerk.handles.modes import Blocking
+from quorate.client.clerk.subscriptions import Subscription
 from quorate.client.clerk.transactions import Transaction, run_transaction
+from quorate.client.clerk.waiting_drivers import BlockingWaitingDriver
 from quorate.client.connection.access import Access
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.settings import ClerkSettings
 from quorate.runtime.clock import monotonic_us
 
@@ -38,8 +41,9 @@ class Clerk(BaseClerk[Blocking]):
         RuntimeError: this process was forked from the one that made the Clerk.
 
     The Clerk connects at the first call. Threads may share a Clerk, but their calls take turns; for
-    concurrent calls, use one Clerk per thread, or `AsyncClerk`. After a fork, the child process
-    needs a Clerk of its own. Ctrl-C ends a call like a timeout.
+    concurrent calls, use one Clerk per thread, or `AsyncClerk`. A call with `wait` and a
+    subscription have connections of their own, and hold up no other call. After a fork, the child
+    process needs a Clerk of its own. Ctrl-C ends a call like a timeout.
 
     Args:
         servers: addresses of nodes of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
@@ -59,6 +63,7 @@ class Clerk(BaseClerk[Blocking]):
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._driver = BlockingDriver(servers, access, settings)
+        self._waiting = BlockingWaitingDriver(self._driver, servers, access, settings)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
@@ -68,7 +73,23 @@ class Clerk(BaseClerk[Blocking]):
         return method
 
     def _mode(self, timeout: float | None) -> Blocking:
-        return Blocking(lambda operation: self._driver.execute(operation, timeout))
+        def execute(operation: Operation[OperationResult]) -> OperationResult:
+            return (self._waiting if operation.waits else self._driver).execute(operation, timeout)
+
+        return Blocking(execute)
+
+    def subscribe(
+        self,
+        *channels: bytes | str,
+        patterns: Iterable[bytes | str] = (),
+        timeout: float | None = None,
+    ) -> Subscription:
+        """Returns a subscription that gets every message published from now on, or a gap.
+
+        A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
+        """
+        commands = subscribe_commands(channels, patterns)
+        return Subscription(self._waiting.subscribe(commands, timeout))
 
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
@@ -94,7 +115,8 @@ class Clerk(BaseClerk[Blocking]):
         return run_transaction(change, execute)
 
     def close(self) -> None:
-        """Closes the connection, after waiting for a call that another thread is making."""
+        """Closes the connections. It waits for another thread's call, unless that has `wait`."""
+        self._waiting.close()
         self._driver.close()
 
     def __enter__(self) -> Self:

@@ -43,7 +43,7 @@ class BlockingDriver:
         self._lock = threading.RLock()
         self._process = os.getpid()
         self._is_closed = False
-        self._core = ClerkCore(servers, random.Random(), settings, self._login)
+        self.core = ClerkCore(servers, random.Random(), settings, self._login)
         self._connections = _Connections(settings.connect_timeout_us / 1_000_000, access.tls)
         self._ticket: Ticket | None = None
         # Ctrl-C can interrupt any step. If it interrupts a call, received replies may not have
@@ -98,10 +98,10 @@ class BlockingDriver:
         events = self._connections.take_events()  # one may have been lost since the last call
         self._is_core_running = True
         self._report(events)
-        self._ticket = self._core.call(operation, monotonic_us(), deadline)
+        self._ticket = self.core.call(operation, monotonic_us(), deadline)
         outcome = self._advance()
         while outcome is None:
-            self._connections.wait(_seconds_until(self._core.deadline()))
+            self._connections.wait(_seconds_until(self.core.deadline()))
             events = self._connections.take_events()
             self._is_core_running = True
             self._report(events)
@@ -112,8 +112,8 @@ class BlockingDriver:
 
     def _advance(self) -> CallOutcome | None:
         """Performs the core's actions; returns the outcome of the call once there is one."""
-        self._core.wake(monotonic_us())
-        ready = self._core.take_ready()
+        self.core.wake(monotonic_us())
+        ready = self.core.take_ready()
         self._is_core_running = False
         self._connections.carry_out(ready)
         return ready.outcomes[0] if ready.outcomes else None
@@ -127,26 +127,26 @@ class BlockingDriver:
         """
         self._connections.close()
         if self._is_core_running:
-            self._core = ClerkCore(self._servers, random.Random(), self._settings, self._login)
+            self.core = ClerkCore(self._servers, random.Random(), self._settings, self._login)
             self._is_core_running = False
             return
         self._is_core_running = True
-        self._core.disconnected(monotonic_us())
+        self.core.disconnected(monotonic_us())
         if self._ticket is not None:
-            self._core.abandon(self._ticket, monotonic_us())
+            self.core.abandon(self._ticket, monotonic_us())
         self._is_core_running = False
 
     def _report(self, events: "list[_Event]") -> None:
         for event in events:
             match event:
                 case _Connected(number):
-                    self._core.connected(number, monotonic_us())
+                    self.core.connected(number, monotonic_us())
                 case _Progressed(number):
-                    self._core.progressed(number, monotonic_us())
+                    self.core.progressed(number, monotonic_us())
                 case _Received(number, reply):
-                    self._core.received(number, reply, monotonic_us())
+                    self.core.received(number, reply, monotonic_us())
                 case _Lost(number, reason, is_tls_problem):
-                    self._core.connection_lost(
+                    self.core.connection_lost(
                         number, monotonic_us(), reason, is_tls_problem=is_tls_problem
                     )
 

@@ -18,7 +18,8 @@ from quorate.client.clerk.handles.modes import (
 )
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.core.clerk.arguments import encode
-from quorate.client.core.clerk.operations import Operation, TransactionBasis
+from quorate.client.core.clerk.operations import Operation, TransactionBasis, publish
+from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
 from quorate.client.core.errors import ClerkError
 
@@ -39,6 +40,10 @@ class _BaseTransaction(HandleSource[Mode_co]):
     def delete(self, key: bytes | str) -> None:
         """Deletes `key` at the commit, if it exists then."""
         self._run.delete(key)
+
+    def publish(self, channel: bytes | str, data: bytes | str) -> Pending[int]:
+        """Publishes a message at the commit, and not at all without one."""
+        return self._run.change(publish(channel, data))
 
 
 class Transaction(_BaseTransaction[InTransaction]):

@@ -1,5 +1,6 @@
 """A connection to one server, for a thread without an event loop."""
 
+import contextlib
 import select
 import socket
 import ssl
@@ -52,6 +53,11 @@ class BlockingConnection:
 
     def close(self) -> None:
         self._socket.close()
+
+    def interrupt(self) -> None:
+        """Makes a method fail that waits in another thread, which `close` alone would not."""
+        with contextlib.suppress(OSError):  # the connection has ended already
+            self._socket.shutdown(socket.SHUT_RDWR)
 
     def abort(self) -> None:
         """Closes the connection, and drops the bytes that have not reached the server."""

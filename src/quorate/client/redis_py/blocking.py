@@ -1,89 +1,23 @@
-"""`quorate.Redis`."""
+"""`quorate.Redis` and its pools."""
 
-import time
 from typing import Any, Self, cast
 
 import redis
 
-from quorate.client.core.clerk.probes import BUSY_QUERY
-from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, Step, StepResult, Words
-from quorate.client.redis_py.connection import OnceConnection
-from quorate.client.redis_py.errors import is_refusal
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, adopt, split_url
+from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url
 
 
-class BlockingOnceConnection(OnceConnection):
-    def connect(self) -> None:
-        """Drops the replies that the last user has not read. The next call connects."""
-        self._replies.clear()
+class ConnectionPool(OncePool, redis.ConnectionPool):
+    """`redis.ConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
 
-    def disconnect(self, *_: Any, **__: Any) -> None:
-        self._was_disconnected = True
-        self._close_link()
+    _connection_type = BlockingOnceConnection
 
-    def _close_link(self) -> None:
-        link, self._link = self._link, None
-        if link is not None:
-            link.disconnect()
 
-    def can_read(self, *_: Any, **__: Any) -> bool:
-        return bool(self._replies)
+class BlockingConnectionPool(OncePool, redis.BlockingConnectionPool):
+    """`redis.BlockingConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
 
-    def send_command(self, *arguments: Any, **_: Any) -> None:
-        self.send_packed_command(self.pack_command(*arguments))
-
-    def send_packed_command(self, commands: list[Words], *_: Any, **__: Any) -> None:
-        call, result = self._begin(commands), None
-        try:
-            while (step := self._advance(call, result)) is not None:
-                result = self._carry_out(step)
-        except BaseException:
-            call.close()
-            self.disconnect()
-            raise
-
-    def read_response(self, disable_decoding: bool = False, **_: Any) -> Any:
-        return self._next_reply(disable_decoding=disable_decoding)
-
-    def _carry_out(self, step: Step) -> StepResult:
-        result = StepResult()
-        try:
-            match step:
-                case Exchange(commands):
-                    self._exchange(commands, result)
-                case OpenLink(address):
-                    self._close_link()
-                    self._new_link(address).connect()
-                case Pause(duration_us):
-                    time.sleep(duration_us / 1e6)
-        except redis.RedisError as error:
-            result.failure, result.is_refusal = error, is_refusal(error)
-        return result
-
-    def _exchange(self, commands: list[Words], result: StepResult) -> None:
-        link = self._present_link()
-        if link.can_read():
-            raise redis.ConnectionError("the node has ended the connection")
-        result.is_sent = True
-        link.send_packed_command(link.pack_commands(map(tuple, commands)))
-        while len(result.replies) < len(commands):
-            try:
-                result.replies.append(link.read_response(disconnect_on_error=False))
-            except redis.ResponseError as error:
-                result.replies.append(error)
-            except redis.TimeoutError:
-                if not self._is_busy(link):
-                    raise
-
-    def _is_busy(self, link: Any) -> bool:
-        probe = self._new_probe(link)
-        try:
-            probe.send_command(*BUSY_QUERY)
-            return bool(probe.read_response() == 1)
-        except redis.RedisError:
-            return False
-        finally:
-            probe.disconnect()
+    _connection_type = BlockingOnceConnection
 
 
 class Redis(redis.Redis):
@@ -104,7 +38,7 @@ class Redis(redis.Redis):
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "connection_pool":  # `__init__` of redis-py may take a connection right after
-            adopt(value, BlockingOnceConnection, self._retry_timeout)
+            adopt(value, BlockingOnceConnection, retry_timeout=self._retry_timeout)
         super().__setattr__(name, value)
 
     @classmethod

@@ -11,16 +11,16 @@ import redis
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.steps import Step, StepResult, Steps, Words
+from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.client.core.pipelines.subscriber import (
+    SUBSCRIPTION_COMMANDS,
+    MessageGap,
+    SubscriberState,
+)
+from quorate.client.drivers.notices import log
 from quorate.client.redis_py.errors import for_redis_py
-from quorate.client.redis_py.pools import cluster_of
-from quorate.protocol.addresses import parse_address
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, cluster_of
 from quorate.runtime.clock import monotonic_us
-
-SOCKET_TIMEOUT_S = 5.0
-"""Replaces a `socket_timeout` of None, with which a call would wait for a frozen node forever."""
-PROBE_TIMEOUT_S = 1.0
-"""The time in which a silent node must confirm, on a second link, that it is only busy."""
 
 _LINK_OPTIONS: dict[str, Any] = {
     "decode_responses": False,
@@ -42,30 +42,43 @@ class OnceConnection:
 
     Attributes that it lacks, such as `db` and `encoder`, are those of a connection with the same
     options that never connects. They differ between the releases of redis-py.
+
+    Attributes:
+        gaps: how often its subscriptions may have missed messages, up to the last one read.
     """
+
+    health_check_interval = 0  # a subscriber checks its node itself
 
     def __init__(
         self,
         *,
         link_class: type[Any],
-        retry_timeout: float | str | None,
+        link_timeout: float,
         cluster_pin: ClusterPin,
+        retry_timeout: float | str | None = RETRY_TIMEOUT_S,
         **options: Any,
     ) -> None:
+        self.gaps = 0
         self._unconnected = link_class(**options)
         self._link_class = link_class
         self._options = options | _LINK_OPTIONS
-        self._options["socket_timeout"] = options.get("socket_timeout") or SOCKET_TIMEOUT_S
+        timeout_s = min(options.get("socket_timeout") or link_timeout, link_timeout)
+        self._options["socket_timeout"] = timeout_s
         self._options.pop("retry_on_error", None)
         # Parsers other than hiredis take `LOADING` from a script for a failure of the link.
         self._options.pop("parser_class", None)
-        self._link: Any = None
-        self._link_pid = 0
         self._was_disconnected = False
         self._replies: deque[Any] = deque()
-        timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
+        self._subscriptions: SubscriberState | None = None
+        self._has_lost_subscriptions = False
         self._cluster = cluster_of(options)
-        self._state = ClientState(self._cluster, timeout_us, random.SystemRandom(), cluster_pin)
+        self._state = ClientState(
+            self._cluster,
+            None if retry_timeout is None else int(float(retry_timeout) * 1e6),
+            random.SystemRandom(),
+            cluster_pin,
+            reply_timeout_us=int(timeout_s * 1e6),
+        )
 
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_unconnected"), name)
@@ -77,10 +90,6 @@ class OnceConnection:
     @retry.setter
     def retry(self, _: object) -> None:
         """Ignores `set_retry`."""
-
-    @property
-    def is_connected(self) -> bool:
-        return self._link is not None and self._link_pid == os.getpid()
 
     def pack_command(self, *arguments: Any) -> list[Words]:
         return self.pack_commands([arguments])
@@ -94,25 +103,9 @@ class OnceConnection:
             for name, *arguments in commands
         ]
 
-    def _new_link(self, address: str) -> Any:
-        host, port = parse_address(address)
-        self._link = link = self._link_class(**self._options | {"host": host, "port": port})
-        self._link_pid = os.getpid()
-        return link
+    # ------------------------------------------------------------------ calls
 
-    def _new_probe(self, link: Any) -> Any:
-        """Returns a second link to the same node; see `client.core.clerk.probes`."""
-        timeout_s = min(PROBE_TIMEOUT_S, self._options["socket_timeout"])
-        timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), timeout_s)
-        return self._link_class(**self._options | timeouts | {"host": link.host, "port": link.port})
-
-    def _present_link(self) -> Any:
-        link = self._link
-        if link is None:
-            raise redis.ConnectionError("the pool has closed the connection")
-        return link
-
-    def _begin(self, commands: list[Words]) -> Steps[list[Any]]:
+    def _begin(self, commands: list[Words], *, is_linked: bool) -> Steps[list[Any]]:
         # Not by `os.register_at_fork`: a server such as uWSGI forks without Python's hooks.
         self._cluster.enter_process(os.getpid())
         # Not in `disconnect`, which another thread may call in the middle of a transaction.
@@ -120,24 +113,17 @@ class OnceConnection:
             self._was_disconnected = False
             self._replies.clear()
             self._state.drop_queue()
-        return self._state.call(commands, monotonic_us(), is_linked=self.is_connected)
+        return self._state.call(commands, monotonic_us(), is_linked=is_linked)
 
-    def _advance(self, call: Steps[list[Any]], result: StepResult | None) -> Step | None:
-        """Returns the next step of a call; None when it has its replies."""
-        try:
-            if result is None:
-                return next(call)
-            result.now = monotonic_us()
-            return call.send(result)
-        except StopIteration as end:
-            self._replies += end.value
-            return None
-        except ClerkError as error:
-            raise for_redis_py(error) from None
+    def _note_disconnect(self) -> None:
+        self._was_disconnected = True
+        self._state.cancel(monotonic_us())
+        if self._subscriptions is not None:
+            self._subscriptions, self._has_lost_subscriptions = None, True
 
     def _next_reply(self, *, disable_decoding: bool) -> Any:
         if not self._replies:
-            raise redis.ResponseError("no reply is due: quorate.Redis has no subscriptions")
+            raise redis.ConnectionError("no reply is due, or the connection was closed")
         reply = self._replies.popleft()
         if isinstance(reply, Exception):
             raise for_redis_py(reply) if isinstance(reply, ClerkError) else reply
@@ -145,6 +131,47 @@ class OnceConnection:
         if disable_decoding or not encoder.decode_responses:
             return reply
         return _decoded(reply, encoder.decode)
+
+    # ------------------------------------------------------------------ subscriptions
+
+    def _is_for_subscriber(self, commands: list[Words]) -> bool:
+        if len(commands) != 1:
+            return False
+        name = commands[0][0].upper()
+        return name in SUBSCRIPTION_COMMANDS or (name == b"PING" and bool(self._subscriptions))
+
+    def _add_received(self, item: Any) -> None:
+        """Adds an item of the subscriber to the replies.
+
+        A gap becomes a confirmation of each subscription. Programs know these from redis-py's own
+        reconnections, while a message of a new type could break them.
+        """
+        subscriptions = self._subscriptions
+        if item is None or subscriptions is None:
+            return
+        if not isinstance(item, MessageGap):
+            self._replies.append(item)
+            return
+        self.gaps += 1
+        log.warning("a subscription may have missed messages: %s", item.reason)
+        self._replies += subscriptions.confirmations()
+
+    def _take_connect_callbacks(self) -> list[Callable[[Any], Any]]:
+        """Returns the functions that subscribe again, once after a `disconnect` of a subscriber."""
+        if not self._has_lost_subscriptions:
+            return []
+        self._has_lost_subscriptions = False
+        found = [callback for each in self._connect_callbacks if (callback := each())]
+        self.gaps += bool(found)
+        return found
+
+    def _push_handler(self) -> Callable[[Any], Any] | None:
+        """Returns the function by which a program changes or drops the messages of RESP3."""
+        if str(self.protocol) != "3":
+            return None
+        return getattr(self._parser, "pubsub_push_handler_func", None) or getattr(
+            self._parser, "push_handler_func", None
+        )
 
 
 def _decoded(reply: Any, decode: Callable[[Any], Any]) -> Any:

@@ -4,45 +4,90 @@ import os
 import re
 import threading
 from functools import lru_cache
-from typing import Any
+from typing import Any, ClassVar, Self, cast
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.protocol.addresses import address_texts, parse_servers
 
 RETRY_TIMEOUT_S = 30.0
+SOCKET_TIMEOUT_S = 5.0
+"""Replaces a `socket_timeout` of None, with which a call would wait for a frozen node forever."""
 MAX_KNOWN_CLUSTERS = 1024
 
 _SEVERAL_HOSTS = re.compile(r"(\w+://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?#].*|)")
+_UNSUPPORTED = (
+    "quorate.Redis works without Unix sockets, Sentinel and client-side caching: "
+    "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
+)
 _lock = threading.Lock()
 
 
-def adopt(pool: Any, connection_class: type[Any], retry_timeout: float | None) -> None:
+class OncePool:
+    """Makes a pool of redis-py adopt itself. It takes several hosts, and `retry_timeout`."""
+
+    _connection_type: ClassVar[type[Any]]
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        adopt(self, self._connection_type)
+
+    @classmethod
+    def from_url(cls, url: str, **options: Any) -> Self:
+        """As in redis-py; the URL may have several nodes: `redis://db1:7001,db2:7001/0`."""
+        url, hosts = split_url(url)
+        return cast("Self", super().from_url(url, **options | hosts))  # type: ignore[misc]
+
+
+def adopt(pool: Any, connection_class: type[Any], **defaults: Any) -> None:
     """Replaces the class of a pool's connections, unless that was done before.
+
+    Args:
+        pool: a pool of redis-py.
+        connection_class: a subclass of `OnceConnection`.
+        defaults: options for the connections, unless the pool has them.
 
     Raises:
         ValueError: the pool or its options cannot be used.
     """
     with _lock:
-        if pool.connection_class is connection_class:
-            return
         options = pool.connection_kwargs
-        if "path" in options or "connection_pool" in options or getattr(pool, "cache", None):
-            raise ValueError(
-                "quorate.Redis works without Unix sockets, Sentinel and client-side caching: "
-                "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
-            )
-        made = ("_available_connections", "_in_use_connections", "_connections")
-        if any(getattr(pool, name, None) for name in made):
-            raise ValueError(
-                "this pool has plain connections already: give quorate.Redis a new one"
-            )
-        timeout = options.setdefault("retry_timeout", retry_timeout)
-        if timeout is not None and not 0 < float(timeout) < float("inf"):
-            raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
-        cluster_of(options)
-        options["cluster_pin"] = ClusterPin()
-        options["link_class"], pool.connection_class = pool.connection_class, connection_class
+        if "link_class" not in options:
+            _check_unused(pool)
+            options.update(once_options(pool.connection_class, defaults | options))
+            pool.connection_class = connection_class
+        elif defaults.keys() - options.keys():
+            _check_timeout(defaults.get("retry_timeout"))
+            options.update(defaults | options)
+
+
+def _check_unused(pool: Any) -> None:
+    if getattr(pool, "cache", None):
+        raise ValueError(_UNSUPPORTED)
+    made = ("_available_connections", "_in_use_connections", "_connections")
+    if any(getattr(pool, name, None) for name in made):
+        raise ValueError("this pool has plain connections already: give quorate.Redis a new one")
+
+
+def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Returns the options of a `OnceConnection`, from those of a plain connection of this class.
+
+    Raises:
+        ValueError: the options cannot be used.
+    """
+    if "path" in options or "connection_pool" in options:
+        raise ValueError(_UNSUPPORTED)
+    _check_timeout(options.get("retry_timeout"))
+    cluster_of(options)
+    # RQ raises `socket_timeout` later to outlast its pops. A frozen node would hold it that long.
+    link_timeout = options.get("socket_timeout") or SOCKET_TIMEOUT_S
+    own = {"link_class": link_class, "link_timeout": link_timeout, "cluster_pin": ClusterPin()}
+    return options | own
+
+
+def _check_timeout(timeout: float | str | None) -> None:
+    if timeout is not None and not 0 < float(timeout) < float("inf"):
+        raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
 
 
 def split_url(url: str) -> tuple[str, dict[str, Any]]:

@@ -3,10 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Generic, TypeAlias, TypeVar
 
+import msgspec
+
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.clerk.replies import Convert
+from quorate.client.core.clerk.replies import Convert, after_key, each, optional
 
 Result = TypeVar("Result")
 Value = TypeVar("Value")
@@ -44,3 +46,22 @@ class Handle(Generic[Mode_co]):
         """Returns `name key others... arguments...` as a read; `WriteMethod` makes it a write."""
         keys = (self.key, *[encode("key", other) for other in others])
         return Operation((name, *keys, *arguments), False, convert, keys, self._type_name)
+
+    def _waiting(
+        self,
+        convert: Convert[Result],
+        name: bytes,
+        *arguments: bytes,
+        others: Sequence[bytes | str] = (),
+    ) -> Operation[Result]:
+        """Like `_command`, for a blocking command."""
+        operation = self._command(convert, name, *arguments, others=others)
+        return msgspec.structs.replace(operation, waits=True)
+
+    def _pop_waiting(
+        self, convert_item: Convert[Result], name: bytes, timeout: bytes, end: bytes, count: bytes
+    ) -> Operation[list[Result]]:
+        """Returns `BLMPOP` or `BZMPOP`."""
+        convert = optional(after_key(each(convert_item)))
+        words = (name, timeout, b"1", self.key, end, b"COUNT", count)
+        return Operation(words, False, lambda reply: convert(reply) or [], (self.key,), waits=True)

@@ -9,13 +9,16 @@ from quorate.client.core.clerk.arguments import (
     encode_count,
     encode_integer,
     encode_slice,
+    encode_wait,
 )
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import (
+    after_key,
     check_ok,
     integer,
     is_positive,
     optional,
+    string,
     strings,
     value_or_none,
 )
@@ -38,28 +41,38 @@ class ListHandle(Handle[Mode_co]):
         return self._command(integer, b"LPUSH", *encode_all("value", reversed(values)))
 
     @WriteMethod
-    def pop_front(self) -> Operation[bytes | None]:
+    def pop_front(self, *, wait: float = 0) -> Operation[bytes | None]:
         """Removes and returns the first value; None if the list is empty."""
+        if timeout := encode_wait(wait):
+            return self._waiting(optional(after_key(string)), b"BLPOP", timeout)
         return self._command(value_or_none, b"LPOP")
 
     @WriteMethod
-    def pop_back(self) -> Operation[bytes | None]:
+    def pop_back(self, *, wait: float = 0) -> Operation[bytes | None]:
         """Removes and returns the last value; None if the list is empty."""
+        if timeout := encode_wait(wait):
+            return self._waiting(optional(after_key(string)), b"BRPOP", timeout)
         return self._command(value_or_none, b"RPOP")
 
     @WriteMethod
-    def pop_many(self, count: int, *, from_back: bool = False) -> Operation[list[bytes]]:
+    def pop_many(
+        self, count: int, *, from_back: bool = False, wait: float = 0
+    ) -> Operation[list[bytes]]:
         """Removes up to `count` values from the front; returns them in the order of removal."""
-        return self._command(
-            _popped, b"RPOP" if from_back else b"LPOP", encode_count("count", count)
-        )
+        most = encode_count("count", count)
+        if (timeout := encode_wait(wait)) and count:
+            end = b"RIGHT" if from_back else b"LEFT"
+            return self._pop_waiting(string, b"BLMPOP", timeout, end, most)
+        return self._command(_popped, b"RPOP" if from_back else b"LPOP", most)
 
     @WriteMethod
     def move_to(
-        self, key: bytes | str, *, from_back: bool = False, to_front: bool = False
+        self, key: bytes | str, *, from_back: bool = False, to_front: bool = False, wait: float = 0
     ) -> Operation[bytes | None]:
         """Moves the first value to the end of the list `key`; returns it, or None."""
         ends = (b"RIGHT" if from_back else b"LEFT", b"LEFT" if to_front else b"RIGHT")
+        if timeout := encode_wait(wait):
+            return self._waiting(value_or_none, b"BLMOVE", *ends, timeout, others=[key])
         return self._command(value_or_none, b"LMOVE", *ends, others=[key])
 
     @WriteMethod

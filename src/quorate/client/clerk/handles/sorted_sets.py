@@ -12,9 +12,12 @@ from quorate.client.core.clerk.arguments import (
     encode_count,
     encode_float,
     encode_slice,
+    encode_wait,
 )
 from quorate.client.core.clerk.operations import Operation, ScanStep, in_steps
 from quorate.client.core.clerk.replies import (
+    UnexpectedReplyError,
+    after_key,
     double,
     integer,
     is_positive,
@@ -61,21 +64,28 @@ class SortedSetHandle(Handle[Mode_co]):
         return self._command(double, b"ZINCRBY", encode_float("by", by), encode("member", member))
 
     @WriteMethod
-    def pop_lowest(self) -> Operation[Scored | None]:
+    def pop_lowest(self, *, wait: float = 0) -> Operation[Scored | None]:
         """Removes and returns the first member; None if the set is empty."""
+        if timeout := encode_wait(wait):
+            return self._waiting(optional(after_key(_pair)), b"BZPOPMIN", timeout)
         return self._command(_first, b"ZPOPMIN")
 
     @WriteMethod
-    def pop_highest(self) -> Operation[Scored | None]:
+    def pop_highest(self, *, wait: float = 0) -> Operation[Scored | None]:
         """Removes and returns the last member; None if the set is empty."""
+        if timeout := encode_wait(wait):
+            return self._waiting(optional(after_key(_pair)), b"BZPOPMAX", timeout)
         return self._command(_first, b"ZPOPMAX")
 
     @WriteMethod
-    def pop_many(self, count: int, *, reverse: bool = False) -> Operation[list[Scored]]:
+    def pop_many(
+        self, count: int, *, reverse: bool = False, wait: float = 0
+    ) -> Operation[list[Scored]]:
         """Removes and returns up to `count` members: the lowest, or with `reverse` the highest."""
-        return self._command(
-            _scored, b"ZPOPMAX" if reverse else b"ZPOPMIN", encode_count("count", count)
-        )
+        most = encode_count("count", count)
+        if (timeout := encode_wait(wait)) and count:
+            return self._pop_waiting(_pair, b"BZMPOP", timeout, b"MAX" if reverse else b"MIN", most)
+        return self._command(_scored, b"ZPOPMAX" if reverse else b"ZPOPMIN", most)
 
     @WriteMethod
     def remove_slice(self, start: int, stop: int | None = None) -> Operation[int]:
@@ -163,6 +173,13 @@ def _bounds(low: float, high: float) -> tuple[bytes, bytes]:
 
 def _scored(reply: ReceivedReply) -> list[Scored]:
     return [Scored(member, double(score)) for member, score in pairs(reply)]
+
+
+def _pair(reply: ReceivedReply) -> Scored:
+    match reply:
+        case [bytes(member), score]:
+            return Scored(member, double(score))
+    raise UnexpectedReplyError("expected a member and its score")
 
 
 def _first(reply: ReceivedReply) -> Scored | None:

@@ -9,6 +9,7 @@ from quorate.client.clerk.handles.lists import ListHandle
 from quorate.client.clerk.handles.modes import Mode_co
 from quorate.client.clerk.handles.sets import SetHandle
 from quorate.client.clerk.handles.sorted_sets import SortedSetHandle
+from quorate.client.clerk.handles.streams import StreamHandle
 
 
 class HandleSource(Generic[Mode_co]):
@@ -41,6 +42,10 @@ class HandleSource(Generic[Mode_co]):
     ) -> DistinctHandle[Mode_co]:
         """Returns a handle of the HyperLogLog in `key`; `timeout` applies to each call."""
         return DistinctHandle(key, self._mode(timeout))
+
+    def stream(self, key: bytes | str, *, timeout: float | None = None) -> StreamHandle[Mode_co]:
+        """Returns a handle of the stream in `key`; `timeout` applies to each call."""
+        return StreamHandle(key, self._mode(timeout))
 
     def _mode(self, timeout: float | None) -> Mode_co:
         raise NotImplementedError

@@ -65,6 +65,24 @@ def encode_ttl(ttl: float) -> bytes:
     return b"%d" % max(1, round(ttl * 1000))
 
 
+def encode_milliseconds(name: str, seconds: float) -> bytes:
+    """Converts a duration to milliseconds, rounding up; raises like `encode_ttl`, but allows 0."""
+    encode_float(name, seconds)
+    if not 0 <= seconds <= MAX_TTL_S:
+        raise ValueError(f"{name} must be between 0 and {MAX_TTL_S} seconds; got {seconds}")
+    return b"%d" % math.ceil(seconds * 1000)
+
+
+def encode_wait(seconds: float, *, in_milliseconds: bool = False) -> bytes | None:
+    """Returns the timeout of a blocking command; None if the call does not wait."""
+    if seconds == math.inf:
+        return b"0"
+    milliseconds = encode_milliseconds("wait", seconds)
+    if not seconds:
+        return None
+    return milliseconds if in_milliseconds else encode_float("wait", int(milliseconds) / 1000)
+
+
 def encode_all(name: str, texts: Iterable[bytes | str]) -> list[bytes]:
     """Like `encode`, for one or more arguments; raises `ValueError` for none."""
     encoded = [encode(name, text) for text in texts]

@@ -37,6 +37,7 @@ from quorate.client.core.clerk.requests import (
 )
 from quorate.client.core.clerk.server_choice import ServerChoice
 from quorate.client.core.clerk.writes import FailedWrites, Writes
+from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import (
     ClerkError,
     Meaning,
@@ -81,7 +82,8 @@ class ClerkCore:
             minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
         )
         self._max_calls = settings.max_calls
-        self._connections = ServerConnections(ServerChoice(servers, rng, settings), settings, login)
+        self._servers = ServerChoice(servers, rng, settings)
+        self._connections = ServerConnections(self._servers, settings, login)
         self._writes = Writes(settings.window, write_backoff)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
@@ -91,6 +93,14 @@ class ClerkCore:
         self._generation = 0  # the pin's generation to which the calls and the session belong
         self._is_closed = False
         self._now = 0
+
+    @property
+    def pin(self) -> ClusterPin:
+        return self._connections.pin
+
+    @property
+    def known_servers(self) -> tuple[str, ...]:
+        return self._servers.known
 
     # ------------------------------------------------------------------ calls
 

@@ -51,6 +51,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
         type_name: the type that each of these keys must have if it exists.
         is_script: whether it runs a script, so that a limit raises `ScriptError`.
         basis: the basis of its transaction, if it belongs to one.
+        waits: whether it is a blocking command, which needs a connection of its own.
     """
 
     arguments: tuple[bytes, ...]
@@ -60,6 +61,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     type_name: bytes = b""
     is_script: bool = False
     basis: TransactionBasis | None = None
+    waits: bool = False
 
 
 def put(key: bytes | str, value: bytes | str, ttl: float | None = None) -> Operation[None]:
@@ -127,6 +129,11 @@ def exists(key: bytes | str) -> Operation[bool]:
 def time_to_live(key: bytes | str) -> Operation[float | None]:
     """Reads in how many seconds `key` expires: None for never, 0.0 if there is no such key."""
     return Operation((b"PTTL", encode("key", key)), False, seconds_left)
+
+
+def publish(channel: bytes | str, data: bytes | str) -> Operation[int]:
+    """Sends a message to the subscribers of `channel`; results in their number."""
+    return Operation((b"PUBLISH", encode("channel", channel), encode("data", data)), True, integer)
 
 
 # --------------------------------------------------------------------- scans

@@ -11,6 +11,8 @@ from quorate.client.core.clerk.requests import Arguments
 from quorate.wire.resp_client import ReceivedReply
 
 BUSY_QUERY: Arguments = (b"QUORATE.BUSY",)
+PROBE_TIMEOUT_S = 1.0
+"""The time in which a silent node must confirm that it is only busy, for `client.drivers`."""
 PROBED_AT_PERCENT = 80
 """The share of the reply timeout after which a node is probed. An idle node answers sooner."""
 

@@ -79,6 +79,20 @@ def each(convert: Convert[Result]) -> Convert[list[Result]]:
     return lambda reply: [convert(item) for item in array(reply)]
 
 
+def after_key(convert: Convert[Result]) -> Convert[Result]:
+    """Returns a function that converts what follows the key in the reply of a blocking pop."""
+
+    def convert_rest(reply: ReceivedReply) -> Result:
+        match reply:
+            case [bytes(), item]:
+                return convert(item)
+            case [bytes(), *items]:
+                return convert(items)
+        raise UnexpectedReplyError("expected a key and what was popped")
+
+    return convert_rest
+
+
 def single(convert: Convert[Result]) -> Convert[Result]:
     """Returns a function that converts the only item of an array."""
 

@@ -123,7 +123,7 @@ class TransactionRun:
         Raises:
             RuntimeError: the read would miss a write of this run, or the run has ended.
         """
-        self._check_running()
+        self._check_allowed(operation)
         for key in operation.keys:
             self._check_unwritten(key)
         return [key for key in operation.keys if key not in self._watched]
@@ -139,7 +139,7 @@ class TransactionRun:
             CommandError: one of its keys is known to hold another type.
             RuntimeError: the run has ended.
         """
-        self._check_running()
+        self._check_allowed(operation)
         for key in operation.keys:
             _check_type(key, self._known_type(key) or _MISSING, operation.type_name)
         for key in operation.keys:
@@ -174,7 +174,9 @@ class TransactionRun:
                 "read a collection before you write it"
             )
 
-    def _check_running(self) -> None:
+    def _check_allowed(self, operation: Operation[Any]) -> None:
+        if operation.waits:
+            raise ValueError("a transaction cannot wait: leave out `wait`")
         if self._has_ended:
             raise RuntimeError("this transaction has ended: use its handles only in its function")
 

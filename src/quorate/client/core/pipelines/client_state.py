@@ -9,11 +9,14 @@ from typing import Any
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.errors import CommandError
+from quorate.client.core.pipelines.blocking_commands import blocking_command
 from quorate.client.core.pipelines.failover import Failover, NoRouteError
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
 from quorate.client.core.pipelines.sender import Sender, flatten_commands
 from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS, SubscriberState
+from quorate.client.core.pipelines.waiting import BlockingCalls
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
 """Their subcommands are sent in different ways."""
@@ -23,6 +26,7 @@ _NOT_REPEATED = frozenset(
         "acl|deluser",
         "acl|setuser",
         "client|kill",
+        "client|unblock",
         "config|set",
         "debug",
         "quorate.ask",
@@ -30,13 +34,16 @@ _NOT_REPEATED = frozenset(
     }
 )
 _LOCAL_IN_TRANSACTIONS = frozenset(
-    b"CLIENT COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT".split()
+    b"CLIENT COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
 )
 """As a node does, the client executes these after the transaction."""
 
 
 class ClientState:
-    """One connection as the program sees it. It takes the arguments of `Failover`."""
+    """One connection as the program sees it. It takes the arguments of `Failover`.
+
+    `reply_timeout_us` is how long the driver waits for a reply; a node is asked to wait less.
+    """
 
     def __init__(
         self,
@@ -44,9 +51,12 @@ class ClientState:
         timeout_us: int | None,
         rng: random.Random,
         pin: ClusterPin | None = None,
+        *,
+        reply_timeout_us: int = 5_000_000,
     ) -> None:
         self._failover = Failover(cluster, timeout_us, rng, pin)
         self._sender = Sender(cluster, self._failover, rng)
+        self._blocking = BlockingCalls(self._failover, self._sender, reply_timeout_us)
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
         self._watched_in = 0  # `Failover.generation` at the first watched key
@@ -65,8 +75,18 @@ class ClientState:
             OutcomeUnknownError: the first commands are executed once, and it is not known how many.
             Exception: a refusal that the driver has reported; nothing was executed.
         """
+        self._begin(now, is_linked=is_linked)
+        return self._call(commands)
+
+    def set_timeout(self, timeout_us: int | None) -> None:
+        self._failover.timeout_us = timeout_us
+
+    def _begin(self, now: int, *, is_linked: bool) -> None:
         self._failover.begin(now, is_linked=is_linked)
         self._sender.begin()
+        self._blocking.is_popping = False
+
+    def _call(self, commands: list[Words]) -> Steps[list[Any]]:
         replies: list[Any] = []
         try:
             while len(replies) < len(commands):
@@ -75,12 +95,42 @@ class ClientState:
                     replies.append((yield from self._in_transaction(arguments, self._queue)))
                 elif (handling := handling_of(arguments)) is Handling.ALONE:
                     replies.append((yield from self._alone(arguments)))
+                elif handling is Handling.BLOCKING and (command := blocking_command(arguments)):
+                    replies.append((yield from self._blocking.execute(command)))
                 else:
                     send = self._sender.write if handling is Handling.WRITE else self._sender.read
                     replies += yield from send(next_run(commands, len(replies)))
         except NoRouteError as failure:
             raise self._sender.error_for(failure) from None
         return replies
+
+    @property
+    def is_popping(self) -> bool:
+        """Whether closing the call's generator now could lose the element of a blocking pop.
+
+        The driver then calls `cancel` instead, and goes on with `StepResult.interrupted`.
+        """
+        return self._blocking.is_popping
+
+    def cancel(self, now: int) -> None:
+        """Ends the wait of a blocking command, and makes a pop put back what it has just taken.
+
+        The call then raises `NotExecutedError`, if that is true. Another thread may call this.
+        """
+        self._failover.cancel(now)
+
+    def put_back(self, now: int, *, is_linked: bool) -> Steps[list[Any]]:
+        """Undoes the last call, a blocking command; ends like a call that was cancelled."""
+        self._begin(now, is_linked=is_linked)
+        self.cancel(now)
+        try:
+            return [(yield from self._blocking.put_back())]
+        except NoRouteError as failure:
+            raise self._sender.error_for(failure) from None
+
+    def new_subscriber(self) -> SubscriberState:
+        """Returns the state for subscriptions with this connection's login, on a second link."""
+        return SubscriberState(self._failover.for_second_link())
 
     def drop_queue(self) -> None:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
@@ -115,8 +165,12 @@ class ClientState:
                 return CommandError("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
                 return CommandError("CLIENT REPLY is not supported: each call needs its reply")
+            case "client|tracking":
+                return CommandError("CLIENT TRACKING is not supported here: use redis.Redis")
             case "monitor":
                 return CommandError("MONITOR is not supported here: use redis.Redis for one node")
+            case _ if arguments[0].upper() in SUBSCRIPTION_COMMANDS:
+                return CommandError(f"{name.upper()} is not supported in a pipeline: use pubsub()")
             case _ if name in _NOT_REPEATED:
                 return (yield from self._sender.send_once(arguments))
         (reply,) = yield from self._sender.read([arguments])

@@ -27,6 +27,8 @@ MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
 MEMBERS_INTERVAL_US = 5_000_000
 """How often the members are asked for while calls are made."""
+CANCELLED_TIMEOUT_US = 10_000_000
+"""How long a cancelled pop may keep trying to learn its outcome and to put its element back."""
 
 _TOO_OLD = (
     f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
@@ -60,6 +62,8 @@ class Failover:
         generation: the pin's generation at the time of the current or last link.
         user: the name by which the last node knew this connection.
         settings: commands that each new link begins with, by name; `auth` is sent first.
+        timeout_us: the present timeout.
+        deadline: when the search for a node ends, if that is before the timeout.
     """
 
     def __init__(
@@ -73,15 +77,32 @@ class Failover:
         self.generation = 0
         self.user = b""
         self.settings: dict[str, Words] = {}
+        self.deadline: int | None = None
+        self._cancelled_at: int | None = None
         self._cluster = cluster
         self._pin = pin or ClusterPin()
         self._search = ClusterSearch(self._pin, cluster.given)
         self._reports_identity = True  # false if the node is of an earlier release
-        self._timeout_us = timeout_us
+        self.timeout_us = timeout_us
+        self._rng = rng
         self._backoff = Backoff(minimum_us=MIN_PAUSE_US, maximum_us=MAX_PAUSE_US, rng=rng)
         self._address: str | None = None
         self._progress_at = 0
         self._asked_at = 0
+
+    def for_second_link(self) -> "Failover":
+        """Returns a `Failover` with the same cluster, timeout and settings."""
+        second = Failover(self._cluster, self.timeout_us, self._rng, self._pin)
+        second.settings = dict(self.settings)
+        return second
+
+    def cancel(self, now: int) -> None:
+        """Notes that the caller no longer waits, until the next call begins."""
+        self._cancelled_at = now
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self._cancelled_at is not None
 
     def unlink(self) -> None:
         """Makes the next command use a new link."""
@@ -89,7 +110,7 @@ class Failover:
 
     def begin(self, now: int, *, is_linked: bool) -> None:
         """Begins a call."""
-        self.now = now
+        self.now, self._cancelled_at = now, None
         self.note_progress()
         self._search.resume(now)
         if not is_linked:
@@ -132,9 +153,13 @@ class Failover:
         yield from self._step(Pause(self._backoff.next_us()))
 
     def _check_time(self, cause: object, refusal: Exception | None = None) -> None:
-        if self._timeout_us is not None and self.now - self._progress_at >= self._timeout_us:
-            text = f"no node has served for {self._timeout_us / 1e6:g} s; last: {cause}"
+        if self.timeout_us is not None and self.now - self._progress_at >= self.timeout_us:
+            text = f"no node has served for {self.timeout_us / 1e6:g} s; last: {cause}"
             raise NoRouteError(text, refusal)
+        cancelled_at = self._cancelled_at
+        deadline = self.deadline if cancelled_at is None else cancelled_at + CANCELLED_TIMEOUT_US
+        if deadline is not None and self.now >= deadline:
+            raise NoRouteError(f"no node has served in time; last: {cause}", refusal)
 
     def _step(self, step: Step) -> Steps[StepResult]:
         result = yield step

@@ -48,15 +48,22 @@ class IdleSessions(deque[BatchSession]):
 class KnownCluster:
     """What this process knows of the cluster at one list of addresses.
 
+    Args:
+        given: the addresses from the program.
+        learns_members: whether to use the addresses that the nodes give, too.
+
     Attributes:
         given: the addresses from the program.
+        more_addresses: those that a Clerk has learned on its main connection.
         preferred: the address to try first.
         identity: the cluster that a client has used last; None before a node has answered.
         found_at: the addresses of that cluster: its members', and the one that was used last.
     """
 
-    def __init__(self, given: tuple[str, ...]) -> None:
+    def __init__(self, given: tuple[str, ...], *, learns_members: bool = True) -> None:
         self.given = given
+        self.more_addresses: tuple[str, ...] = ()
+        self._learns_members = learns_members
         self.preferred = given[0]
         self.identity: ClusterIdentity | None = None
         self.found_at: tuple[str, ...] = ()
@@ -66,7 +73,8 @@ class KnownCluster:
 
     def addresses(self) -> tuple[str, ...]:
         """Returns all addresses in the order in which to try them."""
-        return round_from(joined(self.given, self._list.members), self.preferred)
+        members = self._list.members if self._learns_members else ()
+        return round_from(joined(self.given, members, self.more_addresses), self.preferred)
 
     def avoid(self, address: str) -> None:
         """Prefers the next address, if this one was preferred."""

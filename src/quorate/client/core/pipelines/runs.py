@@ -2,6 +2,7 @@
 
 import enum
 
+from quorate.client.core.pipelines.blocking_commands import MAY_BLOCK, blocking_command
 from quorate.client.core.pipelines.steps import Words
 from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING, SLOW_READS
 
@@ -21,18 +22,23 @@ class Handling(enum.Enum):
     READ = enum.auto()
     ALONE = enum.auto()
     """A command on the connection or the node, which is sent by itself."""
+    BLOCKING = enum.auto()
 
 
 _HANDLING = (
     dict.fromkeys(FAST_READS, Handling.FAST_READ)
     | dict.fromkeys(NODE_COMMANDS, Handling.ALONE)
     | dict.fromkeys([*SLOW_READS, b"PING", b"ECHO"], Handling.READ)
+    | dict.fromkeys(MAY_BLOCK, Handling.BLOCKING)
 )
 
 
 def handling_of(arguments: Words) -> Handling:
     """Returns how to send a command. An unknown one may be a write of a later release."""
-    return _HANDLING.get(arguments[0].upper(), Handling.WRITE)
+    handling = _HANDLING.get(arguments[0].upper(), Handling.WRITE)
+    if handling is Handling.BLOCKING and blocking_command(arguments) is None:
+        return Handling.READ if arguments[0].upper() == b"XREAD" else Handling.WRITE
+    return handling
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:

@@ -43,6 +43,7 @@ class Sender:
     def begin(self) -> None:
         """Begins a call."""
         self._has_written = False  # an answered command of the call may have changed something
+        self._had_written = False  # before the last attempt
         self._is_in_doubt = False  # an unanswered one may have, or may later
         self._generation = self._failover.generation  # of the cluster that the call has used last
 
@@ -61,7 +62,8 @@ class Sender:
             raise NoRouteError(_MOVED)
         self._generation = self._failover.generation
 
-    def _exchange(self, commands: list[Words]) -> Steps[StepResult]:
+    def exchange(self, commands: list[Words]) -> Steps[StepResult]:
+        """Sends commands once, to a node that it finds first."""
         yield from self._link()
         return (yield from self._failover.exchange(commands))
 
@@ -69,7 +71,7 @@ class Sender:
         """Sends commands that may be executed any number of times."""
         replies: list[Any] = []
         while True:
-            result = yield from self._exchange(commands[len(replies) :])
+            result = yield from self.exchange(commands[len(replies) :])
             cause = result.failure
             for reply in result.replies:
                 if is_busy(reply):
@@ -86,7 +88,7 @@ class Sender:
     def send_once(self, arguments: Words) -> Steps[Any]:
         """Sends a change that sessions do not support; repeats it only if it was not executed."""
         while True:
-            result = yield from self._exchange([arguments])
+            result = yield from self.exchange([arguments])
             reply = result.failure or result.replies[0]
             if result.is_refusal:
                 raise NoRouteError(str(reply), reply)
@@ -124,10 +126,25 @@ class Sender:
             if session is not None:
                 idle.append(session)
 
+    def attempt(self, arguments: Words) -> Steps[Any]:
+        """Sends a write that has changed nothing if its reply is nil or an error."""
+        self._had_written = self._has_written
+        (reply,) = yield from self.write([arguments])
+        if reply is None or isinstance(reply, Exception):
+            self._has_written = self._had_written
+        return reply
+
+    def undo(self, arguments: Words) -> Steps[Any]:
+        """Sends the write that undoes the last attempt."""
+        self._has_written = True
+        (reply,) = yield from self.write([arguments])
+        self._has_written = self._had_written
+        return reply
+
     def _open_session(self) -> Steps[BatchSession]:
         token = self._rng.randint(1, MAX_TOKEN)
         while True:
-            result = yield from self._exchange([[b"QUORATE.OPEN", b"%d" % token]])
+            result = yield from self.exchange([[b"QUORATE.OPEN", b"%d" % token]])
             reply = result.failure or result.replies[0]
             if isinstance(reply, int):
                 return BatchSession(reply, token, result.now)

@@ -20,6 +20,16 @@ class Exchange(msgspec.Struct, frozen=True):
     commands: list[Words]
 
 
+class Listen(msgspec.Struct, frozen=True):
+    """Send these commands, and read what has arrived; if nothing has, wait at most this long.
+
+    Only a subscriber asks for this.
+    """
+
+    commands: list[Words]
+    timeout_us: int
+
+
 class Pause(msgspec.Struct, frozen=True):
     duration_us: int
 
@@ -40,6 +50,11 @@ class StepResult(msgspec.Struct):
     failure: Exception | None = None
     is_refusal: bool = False
     is_sent: bool = False
+
+    @classmethod
+    def interrupted(cls, now: int) -> "StepResult":
+        """Returns the result of a step whose caller was interrupted or cancelled."""
+        return cls(now, failure=InterruptedError("the call was interrupted"), is_sent=True)
 
 
 Step = OpenLink | Exchange | Pause

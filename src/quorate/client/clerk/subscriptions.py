@@ -1,0 +1,85 @@
+"""What `subscribe` returns."""
+
+from collections.abc import AsyncIterator, Iterator
+from typing import Self
+
+from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.core.clerk.waiting import ChannelMessage, received_of
+from quorate.client.core.pipelines.subscriber import MessageGap
+from quorate.client.drivers.asynchronous import SubscriberTask
+from quorate.client.drivers.blocking import SubscriberThread
+from quorate.runtime.clock import monotonic_us
+
+
+class Subscription:
+    """Yields the messages in the order in which they were published, until it is closed.
+
+    It moves to another node when its own fails, and then yields a `MessageGap`. Between two gaps no
+    message is missing, and none ever comes twice.
+    """
+
+    def __init__(self, subscriber: SubscriberThread) -> None:
+        self._subscriber = subscriber
+
+    def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
+        """Returns the next item; None after `wait` seconds without one, or when it is closed.
+
+        Raises:
+            NotExecutedError: no node has served for its `timeout`, or a permission is gone. The
+                subscription keeps trying.
+        """
+        left = _countdown(wait)
+        while (item := self._subscriber.take(next(left))) is not None:
+            if (received := received_of(item)) is not None:
+                return received
+        return None
+
+    def close(self) -> None:
+        """Ends the subscription, and an iteration in another thread."""
+        self._subscriber.close()
+
+    def __iter__(self) -> Iterator[ChannelMessage | MessageGap]:
+        while (received := self.receive()) is not None:
+            yield received
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncSubscription:
+    """A `Subscription` for `async for` and `async with`."""
+
+    def __init__(self, subscriber: SubscriberTask) -> None:
+        self._subscriber = subscriber
+
+    async def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
+        """Returns the next item; None after `wait` seconds without one, or when it is closed."""
+        left = _countdown(wait)
+        while (item := await self._subscriber.take(next(left))) is not None:
+            if (received := received_of(item)) is not None:
+                return received
+        return None
+
+    async def close(self) -> None:
+        """Ends the subscription, and an iteration in another task."""
+        await self._subscriber.close()
+
+    async def __aiter__(self) -> AsyncIterator[ChannelMessage | MessageGap]:
+        while (received := await self.receive()) is not None:
+            yield received
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+def _countdown(seconds: float | None) -> Iterator[float | None]:
+    """Yields how many of these seconds are left; None for no limit."""
+    deadline = deadline_after(seconds, monotonic_us())
+    while True:
+        yield seconds_until(deadline, monotonic_us())

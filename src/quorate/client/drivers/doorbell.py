@@ -1,0 +1,34 @@
+"""A flag that `poll` can wait for."""
+
+import contextlib
+import socket
+import threading
+
+
+class Doorbell:
+    """Any thread may use it, also after `close`.
+
+    Attributes:
+        socket: readable from `ring` until `clear`.
+    """
+
+    def __init__(self) -> None:
+        self.socket, self._button = socket.socketpair()
+        self._lock = threading.RLock()  # a finalizer may ring while its thread holds the lock
+        self._is_ringing = False
+
+    def ring(self) -> None:
+        with self._lock, contextlib.suppress(OSError):  # it is closed
+            if not self._is_ringing:
+                self._button.send(b"!")
+                self._is_ringing = True
+
+    def clear(self) -> None:
+        with self._lock, contextlib.suppress(OSError):
+            if self._is_ringing:
+                self._is_ringing = False
+                self.socket.recv(16)
+
+    def close(self) -> None:
+        self.socket.close()
+        self._button.close()

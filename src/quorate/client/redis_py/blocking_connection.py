@@ -1,0 +1,156 @@
+"""The connections in the pools of `quorate.Redis`."""
+
+import os
+import socket
+import threading
+from typing import Any
+
+from quorate.client.core.errors import ClerkError, NotExecutedError
+from quorate.client.core.pipelines.blocking_commands import blocking_command
+from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.client.drivers.blocking import SubscriberThread, execute, put_back
+from quorate.client.drivers.doorbell import Doorbell
+from quorate.client.drivers.notices import note_cancelled_pop
+from quorate.client.redis_py.connection import OnceConnection
+from quorate.client.redis_py.errors import for_redis_py
+from quorate.client.redis_py.links import BlockingRedisPyLink
+
+
+class BlockingOnceConnection(OnceConnection):
+    """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self._link = BlockingRedisPyLink(self._link_class, self._options)
+        self._subscriber: SubscriberThread | None = None
+        self._is_in_use = False
+        self._bell: Doorbell | None = None
+        self._waiting: threading.Thread | None = None  # until its reply is read
+        self._waiting_process = 0
+
+    @property
+    def is_connected(self) -> bool:
+        return self._link.is_open or self._subscriber is not None
+
+    @property
+    def _sock(self) -> socket.socket | None:
+        """Readable while a reply or message can be read. It stays the same on all nodes."""
+        return self._doorbell().socket if self._is_in_use else None
+
+    def _doorbell(self) -> Doorbell:
+        bell = self._bell = self._bell or Doorbell()
+        return bell
+
+    def connect(self) -> None:
+        """Drops the replies that the last user has not read. The next call connects."""
+        self._is_in_use = True
+        if self._subscriber is None and self._waiting is None:
+            self._replies.clear()
+            self._subscribe_again()
+
+    def disconnect(self, *_: Any, **__: Any) -> None:
+        self._is_in_use = False
+        self._note_disconnect()
+        self._link.close()
+        subscriber, self._subscriber = self._subscriber, None
+        if subscriber is not None:
+            subscriber.close()
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None and self._waiting_process == os.getpid():
+            waiting.join()
+            self._put_back_unread()
+            self._link.close()  # the thread may have opened another
+        bell, self._bell = self._bell, None
+        if bell is not None:
+            bell.close()
+
+    # ------------------------------------------------------------------ sending
+
+    def send_command(self, *arguments: Any, **_: Any) -> None:
+        self.send_packed_command(self.pack_command(*arguments))
+
+    def send_packed_command(self, commands: list[Words], *_: Any, **__: Any) -> None:
+        self._is_in_use = True
+        self._finish_waiting()
+        try:
+            if self._is_for_subscriber(commands):
+                self._subscribe_again()
+                if failure := self._present_subscriber().submit(commands[0]).failure:
+                    raise failure
+                return
+            call = self._begin(commands, is_linked=self._link.is_open)
+            if self._bell is not None and len(commands) == 1 and blocking_command(commands[0]):
+                self._wait_in_thread(call, self._bell)
+                return
+            self._replies += execute(call, self._state, self._link)
+        except ClerkError as error:
+            raise for_redis_py(error) from None
+        if self._bell is not None:
+            self._bell.ring()
+
+    def _present_subscriber(self) -> SubscriberThread:
+        if self._subscriber is None or self._subscriber.is_closed:
+            self._subscriptions = self._state.new_subscriber()
+            link = BlockingRedisPyLink(self._link_class, self._options)
+            self._subscriber = SubscriberThread(self._subscriptions, link, self._doorbell())
+        return self._subscriber
+
+    def _subscribe_again(self) -> None:
+        for callback in self._take_connect_callbacks():
+            callback(self)
+
+    # ------------------------------------------------------------------ a call in a thread
+
+    def _wait_in_thread(self, call: Steps[list[Any]], bell: Doorbell) -> None:
+        def wait() -> None:
+            try:
+                self._replies += execute(call, self._state, self._link)
+            except Exception as error:  # noqa: BLE001 - raised where the reply is read
+                self._replies.append(error)
+            bell.ring()
+
+        thread = threading.Thread(target=wait, name="quorate blocking command", daemon=True)
+        thread.start()
+        self._waiting, self._waiting_process = thread, os.getpid()
+
+    def _finish_waiting(self) -> None:
+        if (waiting := self._waiting) is not None:
+            waiting.join()
+            self._waiting = None
+
+    def _put_back_unread(self) -> None:
+        reply = self._replies.pop() if self._replies else None
+        if isinstance(reply, ClerkError) and not isinstance(reply, NotExecutedError):
+            note_cancelled_pop(reply)
+        elif reply is not None and not isinstance(reply, Exception):
+            put_back(self._state, self._link)
+
+    # ------------------------------------------------------------------ reading
+
+    def can_read(self, timeout: float | None = 0) -> bool:
+        self._subscribe_again()
+        if (waiting := self._waiting) is not None:
+            waiting.join(timeout)
+        subscriber = self._subscriber
+        if subscriber is not None and not self._replies:
+            return subscriber.wait(timeout)
+        return bool(self._replies)
+
+    def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
+        self._finish_waiting()
+        subscriber = self._subscriber
+        if subscriber is not None and not self._replies:
+            self._add_received(subscriber.take(None))
+            if not self._replies and not subscriber.is_closed:  # a gap without subscriptions
+                return None
+        if self._bell is not None:
+            self._set_bell(self._bell, subscriber)
+        reply = self._next_reply(disable_decoding=disable_decoding)
+        handler = options.get("push_request") and isinstance(reply, list) and self._push_handler()
+        return handler(reply) if handler else reply
+
+    def _set_bell(self, bell: Doorbell, subscriber: SubscriberThread | None) -> None:
+        """Lets the bell ring if anything is left after the reply that is being read."""
+        bell.clear()  # first, so that no ring of the subscriber's thread is undone
+        if len(self._replies) > 1 or (subscriber is not None and subscriber.wait(0)):
+            bell.ring()

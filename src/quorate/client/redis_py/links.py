@@ -1,0 +1,197 @@
+"""Links that are ordinary connections of redis-py, with its options for TLS and the login."""
+
+import asyncio
+import os
+from typing import Any, ClassVar
+
+import redis
+
+from quorate.client.core.clerk.probes import BUSY_QUERY, PROBE_TIMEOUT_S
+from quorate.client.core.pipelines.steps import StepResult, Words
+from quorate.client.drivers.asynchronous import AsyncLink
+from quorate.client.drivers.blocking import BlockingLink
+from quorate.client.redis_py.errors import is_refusal
+from quorate.protocol.addresses import parse_address
+from quorate.wire.resp_client import encode_command
+
+MAX_COLLECTED = 1000
+"""The most messages that a subscriber's thread reads before it passes them on."""
+_IDLE_READ_S = 3600.0  # older releases of redis-py cannot read without a timeout
+
+
+class _RedisPyLink:
+    """The part without I/O. It takes the class of redis-py's connections and its arguments."""
+
+    _FAILURES: ClassVar[tuple[type[Exception], ...]] = (redis.RedisError,)
+
+    def __init__(self, connection_class: type[Any], options: dict[str, Any]) -> None:
+        super().__init__()
+        self._connection_class = connection_class
+        self._options = options
+        self._connection: Any = None
+        self._process = 0
+
+    @property
+    def is_open(self) -> bool:
+        return self._connection is not None and self._process == os.getpid()
+
+    def _is_refusal(self, error: Exception) -> bool:
+        return is_refusal(error)
+
+    def _new_connection(self, address: str) -> Any:
+        host, port = parse_address(address)
+        made = self._connection_class(**self._options | {"host": host, "port": port})
+        self._connection, self._process = made, os.getpid()
+        return made
+
+    def _new_probe(self, silent: Any) -> Any:
+        """Returns a second connection to the same node; see `client.core.clerk.probes`."""
+        timeout_s = min(PROBE_TIMEOUT_S, self._options["socket_timeout"])
+        timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), timeout_s)
+        address = {"host": silent.host, "port": silent.port}
+        return self._connection_class(**self._options | timeouts | address)
+
+    def _present_connection(self) -> Any:
+        connection = self._connection
+        if connection is None:
+            raise redis.ConnectionError("the pool has closed the connection")
+        return connection
+
+
+class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
+    def close(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.disconnect()
+
+    def _open(self, address: str) -> None:
+        self._new_connection(address).connect()
+
+    def _exchange(self, commands: list[Words], result: StepResult) -> None:
+        connection = self._present_connection()
+        if connection.can_read():
+            raise redis.ConnectionError("the node has ended the connection")
+        result.is_sent = True
+        self._send(commands)
+        while len(result.replies) < len(commands):
+            try:
+                result.replies.append(connection.read_response(disconnect_on_error=False))
+            except redis.ResponseError as error:
+                result.replies.append(error)
+            except redis.TimeoutError:
+                if not self._is_busy(connection):
+                    raise
+            except (AttributeError, ValueError):  # how redis-py meets a `close` in another thread
+                self._present_connection()
+                raise
+
+    def _send(self, commands: list[Words]) -> None:
+        connection = self._present_connection()
+        connection.send_packed_command(connection.pack_commands(map(tuple, commands)))
+
+    def _collect(self, replies: list[Any]) -> None:
+        connection = self._present_connection()
+        while len(replies) < MAX_COLLECTED and connection.can_read():
+            try:
+                replies.append(connection.read_response(push_request=True))
+            except redis.ResponseError as error:
+                replies.append(error)
+
+    def _fileno(self) -> int:
+        return int(self._present_connection()._sock.fileno())  # noqa: SLF001 - as kombu does
+
+    def _is_busy(self, silent: Any) -> bool:
+        probe = self._new_probe(silent)
+        try:
+            probe.send_command(*BUSY_QUERY)
+            return bool(probe.read_response() == 1)
+        except redis.RedisError:
+            return False
+        finally:
+            probe.disconnect()
+
+
+class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
+    def __init__(self, connection_class: type[Any], options: dict[str, Any]) -> None:
+        super().__init__(connection_class, options)
+        self._reader: asyncio.Task[redis.RedisError] | None = None  # from the first `Listen` on
+        self._arrived: list[Any] = []
+
+    async def close(self) -> None:
+        connection, self._connection = self._connection, None
+        reader, self._reader = self._reader, None
+        if reader is not None:
+            reader.cancel()
+        if connection is not None:
+            await _close(connection)
+        if reader is not None:
+            await asyncio.wait([reader])
+
+    async def _open(self, address: str) -> None:
+        await self._new_connection(address).connect()
+
+    async def _exchange(self, commands: list[Words], result: StepResult) -> None:
+        connection = self._present_connection()
+        can_read = getattr(connection, "can_read", None) or connection.can_read_destructive
+        if await can_read():
+            raise redis.ConnectionError("the node has ended the connection")
+        result.is_sent = True
+        await self._send(commands)
+        while len(result.replies) < len(commands):
+            try:
+                result.replies.append(await connection.read_response(disconnect_on_error=False))
+            except redis.ResponseError as error:
+                result.replies.append(error)
+            except redis.TimeoutError:
+                if not await self._is_busy(connection):
+                    raise
+
+    async def _send(self, commands: list[Words]) -> None:
+        packed = [encode_command(*arguments) for arguments in commands]
+        await self._present_connection().send_packed_command(packed)
+
+    def _collect(self, replies: list[Any]) -> None:
+        if self._reader is None:
+            self._arrived = []
+            self._reader = asyncio.create_task(self._read(self._present_connection()))
+            self._reader.add_done_callback(lambda _: self.wake.set())
+        replies += self._arrived
+        self._arrived.clear()
+        if self._reader.done():
+            raise self._reader.result()
+
+    async def _read(self, connection: Any) -> redis.RedisError:
+        """Reads until the connection fails; returns that failure."""
+        options = {"timeout": _IDLE_READ_S, "disconnect_on_error": False, "push_request": True}
+        while True:
+            try:
+                reply = await connection.read_response(**options)
+            except redis.ResponseError as error:
+                reply = error
+            except redis.RedisError as error:
+                return error
+            if reply is not None:
+                self._arrived.append(reply)
+                self.wake.set()
+
+    async def _is_busy(self, silent: Any) -> bool:
+        probe = self._new_probe(silent)
+        try:
+            await probe.send_command(*BUSY_QUERY)
+            return bool(await probe.read_response() == 1)
+        except redis.RedisError:
+            return False
+        finally:
+            await _close(probe)
+
+
+async def _close(connection: Any) -> None:
+    """Closes a connection without waiting for its node.
+
+    With TLS, redis-py alone would keep the socket open until the node has confirmed the end. A
+    frozen node never does, and a program's event loop may stop before a healthy one has.
+    """
+    writer = getattr(connection, "_writer", None)
+    if writer is not None and not writer.is_closing():
+        writer.transport.abort()
+    await connection.disconnect(nowait=True)
