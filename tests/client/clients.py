@@ -6,12 +6,15 @@ The asynchronous ones run on the standard event loop, which most programs have.
 import asyncio
 import contextlib
 import inspect
+import math
 
 import redis
 from tests.support.eventually import HANG_S
 
 import quorate
 import quorate.asyncio
+
+GAP = "a gap"
 
 
 class Client:
@@ -72,6 +75,32 @@ class ClerkClient(Client):
         own_change = change if self.KIND is quorate.Clerk else async_change
         return self._done(self.client.transaction(own_change, timeout=self.timeout_s)).result
 
+    def pop(self, key, wait=math.inf):
+        return self._done(self.client.list(key, timeout=self.timeout_s).pop_front(wait=wait))
+
+    def add_entry(self, key, value):
+        return self._done(self.client.stream(key, timeout=self.timeout_s).add({"f": value}))
+
+    def read_new_entries(self, key):
+        """Waits for entries after the present last one, and returns their values."""
+        items = self._done(self.client.stream(key).read("$", wait=math.inf))
+        return [item.fields[b"f"] for item in items]
+
+    def read_group(self, key):
+        items = self._done(self.client.stream(key).read_group("g", "c", limit=1, wait=math.inf))
+        return [item.fields[b"f"] for item in items]
+
+    def publish(self, channel, data):
+        return self._done(self.client.publish(channel, data, timeout=self.timeout_s))
+
+    def subscribe(self, channel):
+        self._subscription = self._done(self.client.subscribe(channel))
+
+    def receive(self):
+        """Returns the data of the next message, or `GAP`."""
+        item = self._done(self._subscription.receive(wait=HANG_S))
+        return GAP if isinstance(item, quorate.MessageGap) else item.data
+
 
 class AsyncClerkClient(ClerkClient):
     KIND = quorate.AsyncClerk
@@ -88,6 +117,12 @@ class RedisClient(Client):
         encryption = {"ssl": True, "ssl_ca_certs": ca and str(ca)} if tls or ca else {}
         timeouts = {"retry_timeout": retry_timeout, "socket_timeout": HANG_S}
         super().__init__(self.KIND(host=",".join(servers), **timeouts, **encryption, **login))
+        self._pubsub = None
+
+    def close(self):
+        if self._pubsub is not None:
+            self._done(getattr(self._pubsub, "aclose", self._pubsub.close)())
+        super().close()
 
     def put(self, key, value):
         self._done(self.client.set(key, value))
@@ -101,6 +136,35 @@ class RedisClient(Client):
     def push_in_transaction(self, key, value):
         (length,) = self._done(self.client.pipeline().rpush(key, value).execute())
         return length
+
+    def pop(self, key, wait=0):
+        popped = self._done(self.client.blpop([key], wait))
+        return popped and popped[1]
+
+    def add_entry(self, key, value):
+        return self._done(self.client.xadd(key, {"f": value}))
+
+    def read_new_entries(self, key):
+        ((_, entries),) = self._done(self.client.xread({key: "$"}, block=0))
+        return [fields[b"f"] for _, fields in entries]
+
+    def read_group(self, key):
+        ((_, entries),) = self._done(self.client.xreadgroup("g", "c", {key: ">"}, 1, block=0))
+        return [fields[b"f"] for _, fields in entries]
+
+    def publish(self, channel, data):
+        return self._done(self.client.publish(channel, data))
+
+    def subscribe(self, channel):
+        self._pubsub = self.client.pubsub()
+        self._done(self._pubsub.subscribe(channel))
+        assert self._done(self._pubsub.get_message(timeout=HANG_S))["type"] == "subscribe"
+
+    def receive(self):
+        gaps = self._pubsub.connection.gaps
+        message = self._done(self._pubsub.get_message(timeout=HANG_S))
+        assert self._pubsub.connection.gaps == gaps + (message["type"] == "subscribe")
+        return GAP if message["type"] == "subscribe" else message["data"]
 
 
 class AsyncRedisClient(RedisClient):

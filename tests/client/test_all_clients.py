@@ -7,13 +7,14 @@ import asyncio
 import contextlib
 import gc
 import os
+import signal
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
-from tests.client.clients import CLIENTS, all_clients
+from tests.client.clients import CLIENTS, GAP, all_clients
 from tests.integration.lossy_proxy import losing_reply
 from tests.integration.test_recover import own_options, run, serving
 from tests.support.eventually import HANG_S, eventually
@@ -82,6 +83,90 @@ def test_write_outlives_the_leader_that_has_executed_it(healed_cluster):
             clients[name] = stack.enter_context(kind([f"127.0.0.1:{stack.enter_context(proxy)}"]))
         assert count(clients) == [1] * 4
         assert count(clients) == [2] * 4
+
+
+# --------------------------------------------------------------------- queues and messages
+
+
+def test_pop_with_a_lost_reply_gets_its_element(one_node, connect, key):
+    with (
+        losing_reply(one_node.address(1), b"QUORATE.ATTEMPT") as port,
+        connect([f"127.0.0.1:{port}"]) as client,
+        one_node.redis(1) as plain,
+    ):
+        plain.rpush(key, "a", "b")
+        assert [client.pop(key), client.pop(key), client.pop(key, 0.01)] == [b"a", b"b", None]
+
+
+def test_interrupted_pop_puts_its_element_back(one_node, connect, key):
+    ended = threading.Event()
+
+    def interrupt():  # asyncio cancels its main task
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        ended.wait(HANG_S)
+
+    with contextlib.ExitStack() as stack:
+        handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+        stack.callback(signal.signal, signal.SIGINT, handler)
+        port = stack.enter_context(losing_reply(one_node.address(1), b"QUORATE.ATTEMPT", interrupt))
+        stack.callback(ended.set)
+        client = stack.enter_context(connect([f"127.0.0.1:{port}"]))
+        plain = stack.enter_context(one_node.redis(1))
+        plain.rpush(key, "a", "b")
+        with pytest.raises(KeyboardInterrupt):
+            client.pop(key)
+        assert plain.lrange(key, 0, -1) == [b"a", b"b"]
+        assert client.pop(key) == b"a"
+
+
+@pytest.mark.parametrize("lost", [b"XADD", b"QUORATE.ATTEMPT"])
+def test_stream_with_a_lost_reply_delivers_each_entry_once(one_node, connect, key, lost):
+    with (
+        losing_reply(one_node.address(1), lost) as port,
+        connect([f"127.0.0.1:{port}"]) as client,
+        one_node.redis(1) as plain,
+    ):
+        plain.xgroup_create(key, "g", mkstream=True)
+        for value in "ab":
+            client.add_entry(key, value)
+        assert [client.read_group(key), client.read_group(key)] == [[b"a"], [b"b"]]
+
+
+def test_message_with_a_lost_reply_is_published_once(one_node, connect, key):
+    with (
+        losing_reply(one_node.address(1), b"PUBLISH") as port,
+        connect([f"127.0.0.1:{port}"]) as client,
+    ):
+        client.subscribe(key)
+        assert [client.publish(key, data) for data in "ab"] == [1, 1]
+        assert [client.receive(), client.receive()] == [b"a", b"b"]
+
+
+def test_waits_and_subscriptions_outlive_their_node(healed_cluster):
+    node, other = healed_cluster.followers()
+    servers = [f"127.0.0.1:{healed_cluster.port(node)}"]
+    with contextlib.ExitStack() as stack:
+        threads = stack.enter_context(ThreadPoolExecutor(3 * len(CLIENTS)))
+        poppers, readers, subscribers = (
+            stack.enter_context(all_clients(servers)).values() for _ in range(3)
+        )
+        plain = stack.enter_context(healed_cluster.redis(other))
+        for client in subscribers:
+            client.subscribe("news")
+        pops = [threads.submit(client.pop, "jobs") for client in poppers]
+        reads = [threads.submit(client.read_new_entries, "events") for client in readers]
+        with healed_cluster.connect(node) as watcher:
+            eventually(
+                lambda: b"blocked_clients:8\r" in watcher.call("INFO", "clients"), "all wait"
+            )
+        healed_cluster.kill(node)
+        plain.xadd("events", {"f": "in between"})
+        plain.rpush("jobs", *"abcd")
+        assert sorted(pop.result(HANG_S) for pop in pops) == [b"a", b"b", b"c", b"d"]
+        assert [read.result(HANG_S) for read in reads] == [[b"in between"]] * 4
+        assert [client.receive() for client in subscribers] == [GAP] * 4
+        plain.publish("news", "again")
+        assert [client.receive() for client in subscribers] == [b"again"] * 4
 
 
 # --------------------------------------------------------------------- errors
@@ -153,6 +238,18 @@ def test_user_has_only_its_permissions(secure, connect, as_app):
 def test_refused_tls_ends_the_call(secure, connect, options, text):
     with connect(secure.servers, **options) as client, pytest.raises(client.TlsError, match=text):
         client.increment("app:n")
+
+
+def test_waits_and_subscriptions_use_the_login(secure, connect, as_app):
+    administer(secure, "ACL SETUSER worker on >secret +blpop +rpush +subscribe +publish ~w:* &w:*")
+    with connect(secure.servers, **as_app | {"username": "worker"}) as client:
+        with pytest.raises(client.NoPermissionError):
+            client.pop("other")
+        administer(secure, "RPUSH w:jobs a")
+        assert client.pop("w:jobs") == b"a"
+        client.subscribe("w:news")
+        client.publish("w:news", "b")
+        assert client.receive() == b"b"
 
 
 def test_write_in_an_outage_is_never_executed_and_the_login_is_repeated(secure, as_app):

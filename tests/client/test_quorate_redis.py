@@ -5,6 +5,7 @@ import contextlib
 import inspect
 import itertools
 import os
+import select
 import socket
 import subprocess
 import sys
@@ -16,7 +17,7 @@ import redis
 from redis.connection import _RESP2Parser
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.event_loops import on_both_loops
-from tests.support.eventually import HANG_S
+from tests.support.eventually import HANG_S, eventually
 
 import quorate
 import quorate.redis
@@ -280,7 +281,8 @@ async def test_module_takes_the_place_of_redis_py(url, key, ours, theirs):
     assert await done(client.incr(key)) == 1
     await done(getattr(client, "aclose", client.close)())
     assert type(client) is ours.Redis is ours.StrictRedis is not theirs.Redis
-    assert (ours.WatchError, ours.ConnectionPool) == (theirs.WatchError, theirs.ConnectionPool)
+    assert ours.WatchError is theirs.WatchError
+    assert issubclass(ours.ConnectionPool, theirs.ConnectionPool)
     with pytest.raises(AttributeError, match="may execute a write twice"):
         _ = ours.Sentinel
     assert not hasattr(ours, "__path__")  # it would import the modules of redis-py a second time
@@ -333,6 +335,105 @@ async def test_bad_options_and_no_server(make):
 def test_no_host_is_this_machine():
     """Programs write `host=os.getenv("REDIS_HOST")`, and redis-py accepts None."""
     assert cluster_of({"host": None, "port": 7400}).given == ("localhost:7400",)
+
+
+# --------------------------------------------------------------------- pools, waits and messages
+
+
+@pytest.mark.parametrize("kind", ["ConnectionPool", "BlockingConnectionPool"])
+@pytest.mark.parametrize(
+    ("ours", "theirs"), [(quorate.redis, redis), (quorate.redis.asyncio, redis.asyncio)]
+)
+async def test_pool_makes_a_plain_client_write_once(cluster, key, ours, theirs, kind):
+    with socket.socket() as deaf, losing_reply(cluster.address(1), b"INCRBY") as port:
+        deaf.bind(("127.0.0.1", 0))
+        hosts = f"127.0.0.1:{deaf.getsockname()[1]},127.0.0.1:{port}"
+        pool = getattr(ours, kind).from_url(f"redis://{hosts}/0")
+        client = theirs.Redis(connection_pool=pool)
+        assert [await done(client.incr(key)) for _ in range(2)] == [1, 2]
+        await done(pool.disconnect())
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+async def test_blocking_commands_in_a_pipeline_answer_like_redis_py(cluster, url, make, protocol):
+    def calls(pipe):
+        pipe.flushdb().rpush("l", *"abcdef").blpop("l").brpop(["none", "l"]).blmove("l", "m", 0)
+        pipe.brpoplpush("l", "m").blmpop(0, 1, "l", direction="LEFT", count=5).blpop("l", 0.001)
+        pipe.zadd("z", {"a": 1, "b": 2, "c": 3}).bzpopmin("z").bzpopmax("z").blpop("z").blpop(
+            "m", -1
+        )
+        pipe.bzmpop(0, 1, ["z"], min=True).xadd("s", {"f": 1}, "1-1").xread({"s": 0}, block=0)
+        pipe.xread({"s": "$"}, block=1).xreadgroup("g", "c", {"s": ">"}, block=0)
+        pipe.xgroup_create("s", "g", 0).xreadgroup("g", "c", {"s": ">"}, block=0)
+        return pipe.xreadgroup("g", "d", {"s": "0"}, block=0).execute(raise_on_error=False)
+
+    with redis.Redis(*cluster.address(1), protocol=protocol) as plain:
+        expected = calls(plain.pipeline(transaction=False))
+    found = await done(calls(make(url, protocol=protocol).pipeline(transaction=False)))
+    assert repr(found) == repr(expected)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+async def test_pubsub_is_that_of_redis_py(url, make, key, protocol):
+    client = make(url, decode_responses=True, protocol=protocol, health_check_interval=1)
+    pubsub = client.pubsub()
+
+    async def receive(count):
+        messages = [await done(pubsub.get_message(timeout=HANG_S)) for _ in range(count)]
+        return [(message["type"], message["data"]) for message in messages]
+
+    await done(pubsub.subscribe(key, "other"))
+    await done(pubsub.psubscribe("oth*"))
+    await done(client.publish("other", "é"))
+    assert await receive(5) == [
+        *[("subscribe", 1), ("subscribe", 2), ("psubscribe", 3)],
+        *[("message", "é"), ("pmessage", "é")],
+    ]
+    assert await done(pubsub.get_message(timeout=0)) is None
+    await done(pubsub.punsubscribe())
+    assert await receive(1) == [("punsubscribe", 2)]
+    await done(client.connection_pool.disconnect())
+    assert await receive(2) == [("subscribe", 1), ("subscribe", 2)]
+    assert pubsub.connection.gaps == 1
+    await done(pubsub.unsubscribe())
+    assert await receive(2) == [("unsubscribe", 1), ("unsubscribe", 0)]
+    assert not pubsub.subscribed
+    await done(getattr(pubsub, "aclose", pubsub.close)())
+    assert await done(client.ping()) is True
+
+
+def is_readable(connection, timeout_s=HANG_S):
+    return bool(select.select([connection._sock], [], [], timeout_s)[0])  # noqa: SLF001 - as kombu
+
+
+def test_polled_connection_waits_in_the_background(cluster, key):
+    """kombu sends `BRPOP`, polls the socket, and then reads one reply."""
+    with (
+        losing_reply(cluster.address(1), b"QUORATE.ATTEMPT") as port,
+        quorate.Redis("127.0.0.1", port, single_connection_client=True) as client,
+        cluster.redis(1) as plain,
+    ):
+        connection = client.connection
+        assert not is_readable(connection, 0)
+        connection.send_command("BRPOP", key, 0)
+        assert not is_readable(connection, 0)
+        plain.rpush(key, "a", "b", "c")
+        assert is_readable(connection)
+        assert connection.read_response() == [key.encode(), b"c"]
+        assert not is_readable(connection, 0)
+
+        connection.send_command("BRPOP", key, 0)
+        assert is_readable(connection)
+        connection.disconnect()  # with its reply unread
+        assert plain.lrange(key, 0, -1) == [b"a", b"b"]
+
+
+def test_close_ends_the_wait_of_another_thread(cluster, url, key):
+    with ThreadPoolExecutor(1) as thread, cluster.redis(1) as plain:
+        with quorate.Redis.from_url(url) as client:
+            waiting = thread.submit(client.blpop, key)
+            eventually(lambda: plain.info("clients")["blocked_clients"], "the client waits")
+        assert isinstance(waiting.exception(HANG_S), quorate.NotExecutedError)
 
 
 # --------------------------------------------------------------------- the counter

@@ -1,0 +1,198 @@
+"""Blocking commands and subscriptions of `core.pipelines`, with real nodes in virtual time."""
+
+import pytest
+from tests.client.pipelines.test_client_state import Driver, crash_all, started
+from tests.node.cluster import SECOND
+
+from quorate import MessageGap, NotExecutedError, OutcomeUnknownError
+from quorate.client.core.pipelines.steps import Listen, StepResult
+from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
+
+
+def once(driver, name, action):
+    """Runs `action` after the driver has next sent the command `name`."""
+
+    def fault(commands):
+        if commands[0][0] == name:
+            driver.fault = lambda _: False
+            driver.cluster.settle()
+            action()
+        return False
+
+    driver.fault = fault
+
+
+def cancel(driver):
+    driver.conversation.cancel(driver.cluster.now)
+
+
+def test_idle_wait_writes_nothing_and_keeps_its_timeout():
+    cluster = started()
+    driver = Driver(cluster)
+    sent, began = [], cluster.now
+    driver.fault = lambda commands: sent.append(commands[0][0])
+    assert driver.call("BLPOP jobs 4.5") == [None]
+    assert 4.5 * SECOND <= cluster.now - began < 4.6 * SECOND
+    assert sent == [b"QUORATE.CLUSTER", *[b"QUORATE.AWAIT"] * 3]
+
+
+@pytest.mark.parametrize("command", ["BLPOP jobs 3", "XREAD BLOCK 3000 STREAMS jobs 0"])
+def test_timeout_ends_in_an_outage(command):
+    cluster = started()
+    driver = Driver(cluster)
+    began = cluster.now
+
+    def crash_in_second_slice(_):
+        if cluster.now > began + SECOND:
+            crash_all(cluster)
+
+    driver.fault = crash_in_second_slice
+    assert driver.call(command) == [None]
+    assert 3 * SECOND <= cluster.now - began < 3.3 * SECOND
+
+
+def test_wait_without_a_node_is_not_executed():
+    cluster = started()
+    driver = Driver(cluster, timeout_s=1)
+    once(driver, b"QUORATE.AWAIT", lambda: crash_all(cluster))
+    with pytest.raises(NotExecutedError):
+        driver.call("BLPOP jobs 0")
+
+
+def test_busy_queue_costs_one_round_trip():
+    driver = Driver(started())
+    driver.call("RPUSH jobs a b c")
+    # The driver's exchanges take 10 ms, so the time of the first is left out.
+    driver.cluster.run, run = lambda _: driver.cluster.settle(), driver.cluster.run
+    driver.call("BLPOP jobs 0")
+    driver.cluster.run, sent = run, []
+    driver.fault = lambda commands: sent.append(commands[0][0])
+    assert driver.call("BLPOP jobs 0") == [[b"jobs", b"b"]]
+    assert sent == [b"QUORATE.BATCH"]
+
+
+@pytest.mark.parametrize(
+    "pop",
+    [
+        *("BLPOP l 0", "BRPOP l 0", "BLMPOP 0 2 x l LEFT COUNT 2", "BLMPOP 0 1 l right COUNT 2"),
+        *("BZPOPMIN z 0", "BZPOPMAX z 0", "BZMPOP 0 1 z MIN COUNT 2"),
+    ],
+)
+def test_cancelled_pop_is_undone(pop):
+    driver = Driver(started())
+    driver.call("RPUSH l a b c", "ZADD z 0.1 a 2 b inf c")
+    before = driver.call("LRANGE l 0 -1", "ZRANGE z 0 -1 WITHSCORES")
+    driver.lose_reply(lambda: cancel(driver))
+    with pytest.raises(NotExecutedError, match="cancelled"):
+        driver.call(pop)
+    assert driver.call("LRANGE l 0 -1", "ZRANGE z 0 -1 WITHSCORES") == before
+
+
+def test_pop_that_cannot_be_undone_says_so():
+    cluster = started()
+    driver = Driver(cluster)
+    driver.call("RPUSH l a")
+    driver.lose_reply(lambda: (cancel(driver), Driver(cluster, seed=1).call("SET l text")))
+    with pytest.raises(OutcomeUnknownError, match="popped from b'l' is lost"):
+        driver.call("BLPOP l 0")
+
+
+# --------------------------------------------------------------------- subscriptions
+
+
+class Subscriber(Driver):
+    def __init__(self, cluster, **options):
+        super().__init__(cluster, **options)
+        self.state = self.conversation.new_subscriber()
+        self._steps = self.state.run(cluster.now)
+        self._step = next(self._steps)
+
+    def submit(self, line):
+        return self.state.submit(line.encode().split())
+
+    def advance(self, result):
+        result.now = self.cluster.now
+        self._step = self._steps.send(result)
+
+    def receive(self, count):
+        items = []
+        while len(items) < count:
+            if self.state.has_unread:
+                items.append(self.state.take())
+            else:
+                self.advance(self.carry_out(self._step))
+        return items
+
+    def carry_out(self, step):
+        if not isinstance(step, Listen):
+            return super().carry_out(step)
+        for words in step.commands:
+            self.link.send(*words)
+        self.cluster.run(min(step.timeout_us, SECOND // 10))
+        failure = OSError("closed") if self.link.is_closed else None
+        return StepResult(replies=self.link.take_replies(), failure=failure)
+
+
+@pytest.mark.parametrize("fail", [lambda c: c.crash(c[1]), lambda c: c.isolate(1)])
+def test_subscriptions_move_to_another_node(fail):
+    cluster = started()
+    subscriber = Subscriber(cluster)
+    for line in ("SUBSCRIBE a b", "PSUBSCRIBE p*", "SSUBSCRIBE s", "UNSUBSCRIBE b"):
+        subscriber.submit(line)
+    subscriber.receive(5)
+    fail(cluster)
+    began = cluster.now
+    subscriber.submit("SUBSCRIBE c")
+    gap, confirmation = subscriber.receive(2)
+    assert isinstance(gap, MessageGap)
+    assert confirmation == [b"subscribe", b"c", 3]
+    assert cluster.now - began < 6 * SECOND
+    publisher = Driver(cluster, known=subscriber.known, seed=1)
+    publisher.call("PUBLISH b 0", "PUBLISH a 1", "PUBLISH p 2", "SPUBLISH s 3", "PUBLISH c 4")
+    assert [message[-1] for message in subscriber.receive(4)] == [b"1", b"2", b"3", b"4"]
+
+
+def subscribed(cluster, **options):
+    subscriber = Subscriber(cluster, **options)
+    subscriber.submit("SUBSCRIBE a b")
+    subscriber.receive(2)
+    return subscriber
+
+
+def test_idle_subscriber_leaves_a_silent_node():
+    cluster = started()
+    subscriber = subscribed(cluster)
+    subscriber.link.send = lambda *_: None
+    began = cluster.now
+    assert "does not answer" in subscriber.receive(1)[0].reason
+    assert cluster.now - began < 7 * SECOND
+
+
+def test_outage_is_reported_and_the_subscriptions_return():
+    cluster = started()
+    subscriber = subscribed(cluster, timeout_s=1)
+    crash_all(cluster)
+    assert isinstance(subscriber.receive(1)[0], NotExecutedError)
+    for node in sorted(cluster.down):
+        cluster.restart(cluster[node])
+    cluster.run_until_led()
+    assert isinstance(subscriber.receive(1)[0], MessageGap)
+
+
+def test_lost_permission_ends_only_its_subscription():
+    cluster = started()
+    subscriber = subscribed(cluster)
+    Driver(cluster, seed=1).call("ACL SETUSER default resetchannels &a")
+    error, gap = subscriber.receive(2)
+    assert "permissions" in str(error)
+    assert isinstance(gap, MessageGap)
+    assert subscriber.state.confirmations() == [[b"subscribe", b"a", 1]]
+
+
+def test_unread_messages_are_replaced_by_a_gap():
+    subscriber = subscribed(started())
+    large = [b"message", b"a", bytes(MAX_UNREAD_BYTES // 2)]
+    subscriber.advance(StepResult(replies=[large, large, [b"message", b"a", b"last"]]))
+    gap, *messages = subscriber.receive(3)
+    assert isinstance(gap, MessageGap)
+    assert messages == [large, [b"message", b"a", b"last"]]
