@@ -7,11 +7,14 @@ from quorate import (
     AsyncClerk,
     AsyncTransaction,
     Blocking,
+    ChannelMessage,
     Clerk,
     ListHandle,
+    MessageGap,
     Nearby,
     Pending,
     Scored,
+    StreamItem,
     Transaction,
 )
 
@@ -40,6 +43,9 @@ async def concurrent(clerk: AsyncClerk) -> None:
     assert_type(await clerk.set("k").members(), set[bytes])
     assert_type(clerk.hash("k").scan(), AsyncIterator[tuple[bytes, bytes]])
     clerk.distinct("k").add("a")  # type: ignore[unused-coroutine]
+    assert_type(await clerk.stream("k").read_group("g", "c", wait=1), list[StreamItem])
+    async for message in await clerk.subscribe("news"):
+        assert_type(message, ChannelMessage | MessageGap)
 
 
 def change(t: Transaction) -> None:

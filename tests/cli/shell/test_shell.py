@@ -49,6 +49,12 @@ def test_commands_that_would_leave_the_shell_without_replies(servers):
     assert "CLIENT REPLY" in error_of(ended)
 
 
+def test_each_reply_to_unsubscribe_is_shown(servers):
+    ended = quorate("shell", servers, stdin=b"UNSUBSCRIBE a b\nBLPOP none 0.01\n")
+    lines = ended.stdout.splitlines()
+    assert (lines[1], lines[4], lines[6:]) == (b'2) "a"', b'2) "b"', [b"(nil)"])
+
+
 def test_texts_are_shown_without_quotes(servers):
     ended = quorate("shell", servers, stdin=b"info server\nCLIENT LIST\n")
     lines = ended.stdout.decode().splitlines()
@@ -126,6 +132,25 @@ def test_history_leaves_out_passwords(terminal):
         terminal.type(f"{line}\n")  # Ctrl-P recalls the last line
         terminal.wait_for(reply)
         terminal.wait_for("> ")
+
+
+def test_ctrl_c_ends_a_subscription_and_a_wait(servers, terminal):
+    def output_of(line):
+        return quorate("shell", servers, stdin=line).stdout
+
+    terminal.wait_for("> ")
+    terminal.type("SUBSCRIBE news\n")
+    terminal.wait_for("Reading messages")
+    output_of(b"PUBLISH news extra")
+    terminal.wait_for('3) "extra"')
+    terminal.type("\x03")
+    terminal.wait_for("> ")
+    terminal.type("BLPOP awaited 0\n")
+    eventually(lambda: b"blocked_clients:1" in output_of(b"INFO clients"), "the shell waits")
+    terminal.type("\x03")
+    terminal.wait_for("> ")
+    terminal.type("ECHO back\n")
+    terminal.wait_for('"back"')
 
 
 def test_a_terminal(terminal):

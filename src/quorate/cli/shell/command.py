@@ -34,6 +34,8 @@ _returns_text = re.compile(
 """Matches the commands that return a text, which is shown without quotes."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 """Commands after which a node sends messages until the connection ends."""
+_UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
+"""Commands with one reply for each argument."""
 
 
 @click.command()
@@ -129,6 +131,11 @@ class _Shell:
                 self._show_help(words[1:])
             case [b"CLIENT", b"REPLY", b"OFF" | b"SKIP"]:
                 self._fail("CLIENT REPLY was not sent: the shell waits for every reply")
+            case [b"CLIENT", b"TRACKING", b"ON", *_]:
+                self._fail("CLIENT TRACKING was not sent: the shell keeps no cache")
+            case [name, *_] if name in _SUBSCRIPTIONS and self._session.is_in_transaction:
+                self._session.note_unsent()
+                self._fail(f"the shell sends no {name.decode()} inside a transaction")
             case [name, *_]:
                 self._call(name, words)
 
@@ -141,6 +148,8 @@ class _Shell:
             self._show(reply, is_text=_returns_text(b" ".join(words)) is not None)
             if name in _SUBSCRIPTIONS and not isinstance(reply, ErrorReply):
                 self._show_messages()
+            elif name in _UNSUBSCRIPTIONS and isinstance(reply, list):
+                self._show_further(len(words[2:]))
         except UnansweredError as error:
             status = ExitStatus.OUTCOME_UNKNOWN if error.may_be_executed else ExitStatus.FAILED
             self._fail(error, status)
@@ -158,8 +167,14 @@ class _Shell:
                 self._raise_status(ExitStatus.OUTCOME_UNKNOWN if is_unknown else ExitStatus.FAILED)
 
     def _show_messages(self) -> None:
-        """Shows what the node sends, until Ctrl-C."""
-        while True:
+        """Shows what the node sends, until Ctrl-C. The next command gets a new connection."""
+        if sys.stdout.isatty():
+            print("Reading messages... (press Ctrl-C to quit)", flush=True)
+        with contextlib.closing(self._session):
+            self._show_further(sys.maxsize)
+
+    def _show_further(self, count: int) -> None:
+        for _ in range(count):
             try:
                 message = self._session.receive()
             except (OSError, ProtocolError) as error:

@@ -41,7 +41,7 @@ def _arrange(words: Sequence[bytes], reply: ShellReply) -> ShellReply:
             return [*_pairs(items)]
         case b"HSCAN", [cursor, list(items)] if b"NOVALUES" not in _scan_options(arguments):
             return [cursor, [*_pairs(items)]]
-        case b"ZSCAN" | b"ZMPOP", [head, list(items)]:
+        case b"ZSCAN" | b"ZMPOP" | b"BZMPOP", [head, list(items)]:
             return [head, _scored(items)]
         case b"ZSCORE" | b"ZINCRBY" | b"ZADD", _:
             return _score(reply)
