@@ -56,14 +56,13 @@ class _ResultConsumer(celery_redis.ResultConsumer):
 
     def drain_events(self, timeout: float | None = None) -> None:
         super().drain_events(timeout)
-        connection = getattr(self._pubsub, "connection", None)
-        if connection is None or not connection.gaps:
-            return
-        if self._checked != (state := (connection, connection.gaps)):
+        pubsub = self._pubsub
+        gaps = getattr(getattr(pubsub, "connection", None), "gaps", 0)
+        if gaps and self._checked != (pubsub, gaps):
             keys = list(self.subscribed_to)
             for result in filter(None, self.backend.client.mget(keys) if keys else ()):
                 self.on_state_change(self._decode_result(result), None)
-            self._checked = state
+            self._checked = (pubsub, gaps)
 
 
 class Backend(celery_redis.RedisBackend):

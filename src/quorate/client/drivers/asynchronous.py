@@ -142,6 +142,7 @@ class SubscriberTask:
         self._state = state
         self._link = link
         self._changed = asyncio.Event()
+        self._awaited: set[SubscriberRequest] = set()
         self._task = asyncio.create_task(self._run(), name="quorate subscriber")
         self._task.add_done_callback(lambda _: self._changed.set())
 
@@ -156,8 +157,13 @@ class SubscriberTask:
     async def submit(self, words: Words) -> SubscriberRequest:
         request = self._state.submit(words)
         self._link.wake.set()
-        if request.is_subscribe and not await self._until(lambda: request.is_done):
-            raise NotExecutedError("the subscription is closed")
+        if request.is_subscribe:
+            self._awaited.add(request)
+            try:
+                if not await self._until(lambda: request.is_done):
+                    raise NotExecutedError("the subscription is closed")
+            finally:
+                self._awaited.remove(request)
         return request
 
     async def take(self, timeout_s: float | None) -> Any:  # noqa: ANN401 - a reply
@@ -165,6 +171,8 @@ class SubscriberTask:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
                     await self._until(lambda: self.has_unread)
+        if any(request.is_done for request in self._awaited):
+            await asyncio.sleep(0)  # redis-py notes a channel's handler after `submit` has returned
         return self._state.take() if self.has_unread and not self.is_closed else None
 
     async def close(self) -> None:

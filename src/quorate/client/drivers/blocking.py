@@ -151,7 +151,7 @@ class SubscriberThread:
     Args:
         state: the subscriptions.
         link: for this object alone.
-        bell: is rung when there is something to `take`.
+        bell: is rung when `take` would not wait.
     """
 
     def __init__(
@@ -162,6 +162,7 @@ class SubscriberThread:
         self._bell = bell
         self._wake = Doorbell()
         self._changed = threading.Condition()
+        self._awaited: dict[SubscriberRequest, threading.Event] = {}
         self._process = os.getpid()
         self._is_closed = False
         self._thread = threading.Thread(target=self._run, name="quorate subscriber", daemon=True)
@@ -171,15 +172,25 @@ class SubscriberThread:
     def is_closed(self) -> bool:
         return self._is_closed or self._process != os.getpid()
 
-    def submit(self, words: Words) -> SubscriberRequest:
-        """Sends a command. One that subscribes returns when it is in effect or has failed."""
-        with self._changed:
-            request = self._state.submit(words)
-            self._wake.ring()
-            if request.is_subscribe:
-                self._changed.wait_for(lambda: request.is_done or self._is_closed)
-                if not request.is_done:
-                    raise NotExecutedError("the subscription is closed")
+    def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
+        """Sends a command. One that subscribes returns when it is in effect or has failed.
+
+        Args:
+            words: the command.
+            patience_s: it also returns if the thread completes no step for this long. A finalizer
+                that runs in that thread may be waiting for a lock of the caller.
+        """
+        request = self._state.submit(words)
+        self._wake.ring()
+        if request.is_subscribe:
+            stepped = self._awaited[request] = threading.Event()
+            try:
+                while not (request.is_done or self._is_closed) and stepped.wait(patience_s):
+                    stepped.clear()
+            finally:
+                del self._awaited[request]
+            if self._is_closed and not request.is_done:
+                raise NotExecutedError("the subscription is closed")
         return request
 
     def wait(self, timeout_s: float | None) -> bool:
@@ -195,14 +206,18 @@ class SubscriberThread:
         if self.is_closed:
             return None
         with self._changed:
-            return self._state.take() if self.wait(timeout_s) else None
+            item = self._state.take() if self.wait(timeout_s) else None
+        # redis-py notes the handler of a channel only after `submit` has returned.
+        while any(request.is_done for request in tuple(self._awaited)):
+            time.sleep(0)
+        return item
 
     def close(self) -> None:
         if self.is_closed:
             return
         with self._changed:
             self._is_closed = True
-            self._changed.notify_all()
+            self._notify()
             self._wake.ring()
         if threading.current_thread() is not self._thread:  # a finalizer runs in any thread
             self._thread.join(STOP_TIMEOUT_S)
@@ -217,13 +232,18 @@ class SubscriberThread:
                         return
                     self._wake.clear()
                     step = next(steps) if result is None else steps.send(result)
-                    if self._bell is not None and self._state.has_unread:
-                        self._bell.ring()
-                    self._changed.notify_all()
+                    self._notify()
                 result = self._link.carry_out(step, self._wake)
         finally:
             self._link.close()
             with self._changed:
                 self._is_closed = True
                 self._wake.close()
-                self._changed.notify_all()
+                self._notify()
+
+    def _notify(self) -> None:
+        if self._bell is not None and (self._state.has_unread or self._is_closed):
+            self._bell.ring()
+        self._changed.notify_all()
+        for stepped in tuple(self._awaited.values()):
+            stepped.set()

@@ -71,6 +71,8 @@ class AsyncOnceConnection(OnceConnection):
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
             self._add_received(await subscriber.take(None if timeout == math.inf else timeout))
+            if subscriber.is_closed and subscriber is self._subscriber:  # its task has failed
+                await self.disconnect()
             if not self._replies and not subscriber.is_closed:
                 return None
         reply = self._next_reply(disable_decoding=disable_decoding)

@@ -15,6 +15,9 @@ from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.errors import for_redis_py
 from quorate.client.redis_py.links import BlockingRedisPyLink
 
+STALLED_S = 10.0
+"""After a subscriber's thread has stood still for this long, `subscribe` returns unconfirmed."""
+
 
 class BlockingOnceConnection(OnceConnection):
     """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
@@ -75,7 +78,7 @@ class BlockingOnceConnection(OnceConnection):
         try:
             if self._is_for_subscriber(commands):
                 self._subscribe_again()
-                if failure := self._present_subscriber().submit(commands[0]).failure:
+                if failure := self._present_subscriber().submit(commands[0], STALLED_S).failure:
                     raise failure
                 return
             call = self._begin(commands, is_linked=self._link.is_open)
@@ -133,7 +136,7 @@ class BlockingOnceConnection(OnceConnection):
             waiting.join(timeout)
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
-            return subscriber.wait(timeout)
+            return subscriber.wait(timeout) or self._has_ended_by_itself(subscriber)
         return bool(self._replies)
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
@@ -141,6 +144,8 @@ class BlockingOnceConnection(OnceConnection):
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
             self._add_received(subscriber.take(None))
+            if self._has_ended_by_itself(subscriber):
+                self.disconnect()  # this read fails, and the next one subscribes again
             if not self._replies and not subscriber.is_closed:  # a gap without subscriptions
                 return None
         if self._bell is not None:
@@ -148,6 +153,10 @@ class BlockingOnceConnection(OnceConnection):
         reply = self._next_reply(disable_decoding=disable_decoding)
         handler = options.get("push_request") and isinstance(reply, list) and self._push_handler()
         return handler(reply) if handler else reply
+
+    def _has_ended_by_itself(self, subscriber: SubscriberThread) -> bool:
+        """Whether its thread is gone after an unexpected exception, or after a fork."""
+        return subscriber.is_closed and subscriber is self._subscriber
 
     def _set_bell(self, bell: Doorbell, subscriber: SubscriberThread | None) -> None:
         """Lets the bell ring if anything is left after the reply that is being read."""

@@ -162,7 +162,7 @@ class OnceConnection:
             return []
         self._has_lost_subscriptions = False
         found = [callback for each in self._connect_callbacks if (callback := each())]
-        self.gaps += bool(found)
+        self.gaps = self.gaps + 1 if found else 0  # without any, it has another user
         return found
 
     def _push_handler(self) -> Callable[[Any], Any] | None:

@@ -91,7 +91,7 @@ class SubscriberState:
         self._unread_bytes = 0
 
     def submit(self, words: Words) -> SubscriberRequest:
-        """Adds a command of the program. The driver then ends the present `Listen`."""
+        """Adds a command of the program, from any thread. The driver then ends its `Listen`."""
         request = SubscriberRequest(words[0].lower(), deque(words[1:]))
         self._unsent.append(request)
         return request
@@ -107,10 +107,10 @@ class SubscriberState:
         return item
 
     def confirmations(self) -> list[list[Any]]:
-        """Returns what a new connection would receive for the present subscriptions."""
+        """Returns what a new connection would receive for the subscriptions; for any thread."""
         found: list[list[Any]] = []
         for kinds in ((b"subscribe", b"psubscribe"), (b"ssubscribe",)):
-            names = [(kind, name) for kind in kinds for name in self._names[kind]]
+            names = [(kind, name) for kind in kinds for name in tuple(self._names[kind])]
             found += [[kind, name, count] for count, (kind, name) in enumerate(names, 1)]
         return found
 
@@ -182,7 +182,7 @@ class SubscriberState:
 
     def _report(self, error: Exception) -> None:
         """Fails the requests to subscribe; without one, the reader gets the error."""
-        failed = [request for request in self._unsent if request.is_subscribe]
+        failed = [request for request in tuple(self._unsent) if request.is_subscribe]
         for request in failed:
             request.is_done, request.failure = True, error
             self._unsent.remove(request)
