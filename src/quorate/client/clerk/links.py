@@ -26,7 +26,7 @@ from quorate.wire.resp_client import ReceivedReply, encode_commands
 _CLOSED = "the connection is closed"
 
 
-class _ClerkLink:
+class _LinkBase:
     """The part without I/O."""
 
     _FAILURES: ClassVar[tuple[type[Exception], ...]] = (
@@ -57,7 +57,7 @@ class _ClerkLink:
         return TlsError(f"{self._address}: {problem}") if problem else error
 
 
-class BlockingClerkLink(_ClerkLink, BlockingLink):
+class BlockingClerkLink(_LinkBase, BlockingLink):
     def __init__(self, access: Access, settings: ClerkSettings) -> None:
         super().__init__(access, settings)
         self._connection: BlockingConnection | None = None
@@ -133,7 +133,7 @@ class BlockingClerkLink(_ClerkLink, BlockingLink):
         return self._present_connection().fileno()
 
 
-class AsyncClerkLink(_ClerkLink, AsyncLink):
+class AsyncClerkLink(_LinkBase, AsyncLink):
     def __init__(self, access: Access, settings: ClerkSettings) -> None:
         super().__init__(access, settings)
         self._connection: AsyncConnection | None = None
