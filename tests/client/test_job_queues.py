@@ -6,6 +6,7 @@ The tests are skipped unless those packages are installed.
 import contextlib
 import importlib
 import os
+import signal
 import subprocess
 import sys
 from collections import Counter
@@ -44,14 +45,16 @@ def work(number):
 
 @contextlib.contextmanager
 def worker(directory, *arguments):
-    with subprocess.Popen([sys.executable, "-m", *arguments], cwd=directory) as process:
+    command = [sys.executable, "-m", *arguments]
+    with subprocess.Popen(command, cwd=directory, start_new_session=True) as process:
         try:
             yield
             assert process.poll() is None
             process.terminate()
             assert process.wait(HANG_S) == 0
         finally:
-            process.kill()
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # its children too
 
 
 def jobs_module(directory, monkeypatch, name, source):
@@ -61,7 +64,8 @@ def jobs_module(directory, monkeypatch, name, source):
 
 
 def check_each_ran_once(store):
-    eventually(lambda: store.llen("done") >= JOBS, "all jobs have run")
+    for count in range(JOBS):
+        eventually(lambda count=count: store.llen("done") > count, f"more than {count} jobs ran")
     assert Counter(map(int, store.lrange("done", 0, -1))) == Counter(range(JOBS))
 
 
