@@ -4,14 +4,11 @@ from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, ordered, protocols
 from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.streams import commands, keys
-from tests.kv.redis_server import VERSION, needs_redis
+from tests.kv.redis_server import needs_redis
 
-pytestmark = needs_redis(7, 2)
+pytestmark = needs_redis(7, 4)  # 7.2 computes other lags
 
 _TIMES = {b"idle", b"inactive", b"seen-time", b"active-time"}
-_IGNORED = {b"radix-tree-nodes"}
-if VERSION > (7, 2):  # later releases compute them in more cases
-    _IGNORED |= {b"entries-read", b"lag"}
 
 
 def roughly(time):
@@ -21,7 +18,7 @@ def roughly(time):
 
 def without_clock(reply, label=b""):
     kind, items = reply
-    if label in _IGNORED:
+    if label == b"radix-tree-nodes":
         return None
     if label in _TIMES:
         return roughly(reply)

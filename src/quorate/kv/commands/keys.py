@@ -27,7 +27,8 @@ from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.ranks import in_order
-from quorate.kv.data.values import String, copy_of, type_of
+from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.values import String, Value, copy_of, type_of
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.parts import sorted_in_parts
@@ -235,9 +236,18 @@ def replies(context: Context, *keys: bytes) -> Reply:
     )
 
 
-@INTERNAL.command("ELEMENT key", "readonly", "A guess at the bytes of an element that is moved.")
-def element(context: Context, key: bytes) -> Reply:
-    value = context.database.get(key)
+@INTERNAL.command(
+    "ELEMENT key [key ...]",
+    "readonly",
+    "A guess at the bytes that a write takes from keys: an element, or a block of a stream.",
+)
+def element(context: Context, *keys: bytes) -> Reply:
+    return sum(map(_taken_bytes, map(context.database.get, _each(keys))))
+
+
+def _taken_bytes(value: Value | None) -> int:
+    if isinstance(value, Stream):
+        return value.content_bytes // max(1, len(value) - 1)
     if not isinstance(value, List):
         return 0
     first, last = value.end(is_left=True), value.end(is_left=False)

@@ -20,10 +20,11 @@ def estimate_of_write(command: Command, arguments: list[bytes], database: int) -
     """Returns a query for the length of the stored data that a write answers with, if it does."""
     if command.returns is Returns.OTHER:
         return None
-    if command.returns is Returns.ELEMENT:
-        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", arguments[1]], database)
-    if command.returns is Returns.MEMBERS or command.returns is Returns.ENTRIES:
-        return estimate_of_keys(answered_keys(command, arguments), database)
+    if command.returns is Returns.ELEMENT or command.returns is Returns.ENTRIES:
+        keys = answered_keys(command, arguments)
+        return Query(INTERNAL.commands[b"ELEMENT"], [b"ELEMENT", *keys], database) if keys else None
+    if command.returns is Returns.MEMBERS:
+        return estimate_of_keys([arguments[1]], database)
     key = command.returned_key(arguments)
     return None if key is None else read(b"STRLEN", key, database=database)
 

@@ -6,12 +6,12 @@ from typing import Final
 
 from quorate.kv.data.database import Database
 from quorate.kv.data.streams.groups import MAX_NAME_BYTES, Group
-from quorate.kv.data.streams.ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.context import Context
 from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.stream_ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
 
 ID_STEPS: Final = 5
 """The price of parsing or formatting an id."""

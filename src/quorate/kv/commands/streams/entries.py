@@ -15,7 +15,6 @@ from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.collection import total_length
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.streams.blocks import BLOCK_ENTRIES, RECORD_BYTES
-from quorate.kv.data.streams.ids import MAX_ID, MIN_ID, format_id, make_id, next_id, split_id
 from quorate.kv.data.streams.stream import Stream, Trimming
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
@@ -24,6 +23,7 @@ from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
+from quorate.protocol.stream_ids import MAX_ID, MIN_ID, format_id, make_id, next_id, split_id
 from quorate.slices import in_parts, pause_point
 
 STREAM_ENTRIES = Family("stream", "Streams")

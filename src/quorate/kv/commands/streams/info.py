@@ -6,7 +6,6 @@ from quorate.kv.commands.streams.arguments import find_stream, no_group
 from quorate.kv.commands.streams.progress import lag_of
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Consumer, Group
-from quorate.kv.data.streams.ids import MIN_ID, format_id
 from quorate.kv.data.streams.stream import Entry, Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ
@@ -15,6 +14,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply, Shape, Shaped
+from quorate.protocol.stream_ids import MIN_ID, format_id
 
 STREAM_INFO = Family("stream", "Describing streams")
 _XINFO = Subcommands[Reply]("XINFO", "readonly stream")

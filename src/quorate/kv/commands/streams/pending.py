@@ -23,7 +23,6 @@ from quorate.kv.commands.streams.consumers import (
 )
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
-from quorate.kv.data.streams.ids import MIN_ID, format_id
 from quorate.kv.data.streams.rows import ROW_STEPS
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.errors import CommandError
@@ -33,6 +32,7 @@ from quorate.kv.table.parsing import parse_at_least, syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import NULL_ARRAY, Reply
+from quorate.protocol.stream_ids import MIN_ID, format_id
 from quorate.slices import in_parts, pause_point
 
 STREAM_PENDING = Family("stream", "Pending entries")

@@ -1,15 +1,15 @@
 """How many entries a group has read, and how many it has yet to read: its *lag*.
 
-Both are unknown where an entry was deleted in between. The rules are those of Redis from 7.2.7 on,
-which mends the counts of a group whose unread entries were trimmed.
+Both are unknown where an entry was deleted in between. The rules are those of Redis 7.4.7: 7.2
+miscounts a group whose unread entries were trimmed.
 """
 
 from collections.abc import Sequence
 
 from quorate.kv.data.streams.groups import UNKNOWN_COUNT, Group
-from quorate.kv.data.streams.ids import MIN_ID
 from quorate.kv.data.streams.stream import Stream
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.stream_ids import MIN_ID
 from quorate.slices import in_parts
 
 

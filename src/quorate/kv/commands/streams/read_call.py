@@ -13,13 +13,13 @@ from quorate.kv.commands.streams.arguments import (
     stream_of,
 )
 from quorate.kv.data.database import Database
-from quorate.kv.data.streams.ids import MAX_ID, MIN_ID
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, UsedKeys
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point
 
 NEW_ENTRIES: Final = MAX_ID

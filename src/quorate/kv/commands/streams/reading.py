@@ -15,13 +15,13 @@ from quorate.kv.commands.streams.read_call import NEW_ENTRIES, ReadCall, keys_of
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.commands.streams.waiting import group_read_demand, read_demand
 from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
-from quorate.kv.data.streams.ids import format_id, next_id
 from quorate.kv.data.streams.rows import CHUNK_ROWS, ROW_STEPS
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
+from quorate.protocol.stream_ids import format_id, next_id
 from quorate.slices import pause_point
 
 STREAM_READING = Family("stream", "Reading streams")

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.kv.data.collection import total_length
-from quorate.kv.data.streams.ids import format_id
 from quorate.kv.data.streams.stream import Entry
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply
+from quorate.protocol.stream_ids import format_id
 
 _ITEM_STEPS: Final = 40
 _FIELD_STEPS: Final = 2

@@ -17,7 +17,8 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.data.streams.ids import ID_BYTES, count_below
+from quorate.kv.data.streams.bisection import count_below
+from quorate.protocol.stream_ids import ID_BYTES
 
 BLOCK_ENTRIES: Final = 100
 BLOCK_DATA_BYTES: Final = 4096

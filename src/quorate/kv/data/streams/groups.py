@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
-from quorate.kv.data.streams.ids import ID_BYTES, MIN_ID
 from quorate.kv.data.streams.pages import PAGE_RECORDS, Pages
 from quorate.kv.data.streams.rows import ROW_STEPS, SortedRows
+from quorate.protocol.stream_ids import ID_BYTES, MIN_ID
 from quorate.slices import in_parts, pause_point
 
 MAX_NAME_BYTES: Final = 4096

@@ -7,8 +7,9 @@ records exceeds, so the first row from an id on is the page for that id.
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.kv.data.streams.ids import ID_BYTES, MAX_ID, count_below
+from quorate.kv.data.streams.bisection import count_below
 from quorate.kv.data.streams.rows import SortedRows
+from quorate.protocol.stream_ids import ID_BYTES, MAX_ID
 
 PAGE_RECORDS: Final = 64
 """The computed memory follows from the pages, so level 7 fixes it."""

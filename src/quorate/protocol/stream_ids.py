@@ -1,4 +1,4 @@
-"""The id of an entry: milliseconds and a sequence number, as 16 bytes that sort like the pair."""
+"""The id of a stream's entry: milliseconds and a sequence number, as 16 bytes that sort alike."""
 
 from struct import Struct
 from typing import Final
@@ -40,26 +40,3 @@ def previous_id(entry_id: bytes) -> bytes:
     """Returns the greatest lesser id. `MIN_ID` has none."""
     time_ms, sequence = split_id(entry_id)
     return make_id(time_ms, sequence - 1) if sequence else make_id(time_ms - 1, MAX_ID_PART)
-
-
-def count_below(packed: bytes, entry_id: bytes, offset: int, width: int, count: int) -> int:
-    """Returns how many records have a lesser id.
-
-    Args:
-        packed: holds records that each begin with an id, in ascending order.
-        entry_id: need not be among them.
-        offset: where the first record begins.
-        width: the length of a record.
-        count: the number of records.
-    """
-    if packed[offset : offset + ID_BYTES] >= entry_id:  # queues are mostly used at their head
-        return 0
-    low, high = 0, count
-    while low < high:
-        middle = (low + high) // 2
-        start = offset + middle * width
-        if packed[start : start + ID_BYTES] < entry_id:
-            low = middle + 1
-        else:
-            high = middle
-    return low
