@@ -21,6 +21,7 @@ PAGES = {
     "hash": ("hashes", "Hashes"),
     "set": ("sets", "Sets"),
     "sorted-set": ("sorted-sets", "Sorted sets"),
+    "stream": ("streams", "Streams"),
     "geo": ("geo", "Geo"),
     "hyperloglog": ("hyperloglog", "HyperLogLog"),
     "scripting": ("scripting", "Scripts and functions"),

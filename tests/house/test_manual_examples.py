@@ -16,6 +16,7 @@ PAGES = {
     "develop/locks.md": {"report": b"finished", "token:report": b"1", "lock:report": None},
     "develop/redis-py.md": {"visits": b"1", "placed": b"1"},
     "develop/scripts.md": {"balance": b"70"},
+    "develop/streams.md": {"revenue": b"30"},
     "develop/transactions.md": {"alice": b"80", "bob": b"20"},
 }
 """What the examples of each page leave in the cluster."""

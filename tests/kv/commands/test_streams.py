@@ -7,6 +7,7 @@ from tests.kv.server import START_MS, Server
 
 from quorate.kv.data.streams.groups import MAX_NAME_BYTES
 from quorate.kv.formats.entries import MALFORMED_REPLY, decode_reply
+from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import NULL_ARRAY, OK, SimpleString
 
 LARGEST = 2**64 - 1
@@ -167,6 +168,13 @@ def test_a_consumer_gets_a_large_backlog_in_parts(server, setting, count, value)
         parts.append([entry_id for entry_id, _ in reply.items[1]])
     assert len(parts) == 3
     assert [each for part in parts for each in part] == [b"1-%d" % n for n in range(count)]
+
+
+def test_an_entry_that_is_left_for_the_next_reply_is_paid_for(server):
+    fill(server, 2, "v" * 5_000_000)
+    server.configure("maxmemory", "40mb")
+    server.write(*READ, "STREAMS", "s", "s", ">", ">")
+    assert server.machine.entry_steps > 4 * 5_000_000 // COPIED_PER_STEP
 
 
 def test_a_full_cluster_takes_no_entry_and_can_be_drained(server):

@@ -14,11 +14,13 @@ from quorate.kv.commands.streams.progress import entries_read_after
 from quorate.kv.commands.streams.read_call import NEW_ENTRIES, ReadCall, keys_of_read
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.commands.streams.waiting import group_read_demand, read_demand
+from quorate.kv.data.collection import total_length
 from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.streams.rows import CHUNK_ROWS, ROW_STEPS
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
+from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 from quorate.protocol.stream_ids import format_id, next_id
@@ -111,9 +113,12 @@ class _Delivery:
 
     def _plan_new(self, stream: Stream, group: Group, meter: ReplyMeter, last_step: int) -> None:
         context, call = self._context, self._call
+        if not meter.is_empty and context.steps > last_step:
+            return
         last_pending_id = group.last_pending_id()
         for entry_id, fields in stream.entries(next_id(group.last_id)):
             if not meter.is_empty and (context.steps > last_step or not meter.has_room_for(fields)):
+                context.spend(len(fields) + total_length(fields) // COPIED_PER_STEP)  # it was read
                 break
             self.items.append(meter.entry(entry_id, fields))
             self.new_ids.append(entry_id)
