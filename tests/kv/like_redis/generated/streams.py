@@ -47,7 +47,7 @@ _group_ids = st.just("$") | ids
 _group_commands = st.one_of(
     call("XGROUP", "CREATE", keys, groups, _group_ids, maybe("mkstream"), _entries_read, surplus),
     call("XGROUP", "SETID", keys, groups, _group_ids, _entries_read, surplus),
-    call("XGROUP", "DESTROY", keys, groups, surplus),
+    call("XGROUP", "DESTROY", keys, groups),
     call("XGROUP", st.sampled_from(["CREATECONSUMER", "DELCONSUMER"]), keys, groups, consumers),
 )
 

@@ -76,7 +76,7 @@ def xread(context: Context, *arguments: bytes) -> Reply:
     return _by_key(items)
 
 
-class _Delivery:
+class _GroupRead:
     """What `XREADGROUP` takes from one key. It is planned and paid before any stream changes.
 
     Attributes:
@@ -162,16 +162,16 @@ class _Delivery:
 
 def _plan(
     context: Context, call: ReadCall, items: list[Reply]
-) -> list[tuple[bytes, Stream, _Delivery]]:
+) -> list[tuple[bytes, Stream, _GroupRead]]:
     """Plans the delivery for each key, and adds the keys and their entries to the reply."""
     sources = _sources(context, call)
     meter = ReplyMeter(context)
     last_step = context.steps + (context.max_steps - context.steps) // _SHARE_OF_WORK
-    planned: list[tuple[bytes, Stream, _Delivery]] = []
-    earlier: dict[bytes, tuple[Stream, _Delivery]] = {}
+    planned: list[tuple[bytes, Stream, _GroupRead]] = []
+    earlier: dict[bytes, tuple[Stream, _GroupRead]] = {}
     for position, (stream, after) in enumerate(sources):
         assert stream is not None
-        key, delivery, seen = call.keys[position], _Delivery(context, call), stream
+        key, delivery, seen = call.keys[position], _GroupRead(context, call), stream
         if key in earlier:  # a key that is named again is read as its last delivery leaves it
             seen, last = earlier[key]
             context.spend(
