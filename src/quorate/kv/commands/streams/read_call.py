@@ -27,7 +27,7 @@ NEW_ENTRIES: Final = MAX_ID
 _OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 
 
-class ReadCall:
+class StreamRead:
     """A parsed call. Its ids are parsed by `source`, because Redis looks at each key first.
 
     Args:
@@ -144,7 +144,7 @@ def _parse_timeout(argument: bytes, date_ms: int) -> int:
 def keys_of_read(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of a call; none if it is wrong. As in Redis, reading is enough for both."""
     try:
-        call = ReadCall(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP")
+        call = StreamRead(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP")
     except CommandError:
         return []
     return [(key, READ) for key in call.keys]

@@ -11,7 +11,7 @@ from quorate.kv.commands.streams.consumers import (
     report_new,
 )
 from quorate.kv.commands.streams.progress import entries_read_after
-from quorate.kv.commands.streams.read_call import NEW_ENTRIES, ReadCall, keys_of_read
+from quorate.kv.commands.streams.read_call import NEW_ENTRIES, StreamRead, keys_of_read
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.commands.streams.waiting import group_read_demand, read_demand
 from quorate.kv.data.collection import total_length
@@ -36,14 +36,14 @@ _SHARE_OF_WORK: Final = 4
 """New entries are taken for this part of the work that is left. Scripts pay twice, and convert."""
 
 
-def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> ReadCall:
+def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> StreamRead:
     date_ms = context.keyspace.clock.date_of(context.time_ms)
-    return ReadCall(
+    return StreamRead(
         arguments, is_of_group=is_of_group, date_ms=date_ms, is_scripted=context.is_scripted
     )
 
 
-def _sources(context: Context, call: ReadCall) -> list[tuple[Stream | None, bytes]]:
+def _sources(context: Context, call: StreamRead) -> list[tuple[Stream | None, bytes]]:
     sources: list[tuple[Stream | None, bytes]] = []
     for position in range(len(call.keys)):
         context.spend(_KEY_STEPS)
@@ -88,7 +88,7 @@ class _GroupRead:
 
     __slots__ = ("_call", "_context", "growth", "items", "new_ids", "repeated")
 
-    def __init__(self, context: Context, call: ReadCall) -> None:
+    def __init__(self, context: Context, call: StreamRead) -> None:
         self.items: list[Reply] = []
         self.new_ids: list[bytes] = []
         self.repeated: list[PendingEntry] = []
@@ -161,7 +161,7 @@ class _GroupRead:
 
 
 def _plan(
-    context: Context, call: ReadCall, items: list[Reply]
+    context: Context, call: StreamRead, items: list[Reply]
 ) -> list[tuple[bytes, Stream, _GroupRead]]:
     """Plans the delivery for each key, and adds the keys and their entries to the reply."""
     sources = _sources(context, call)

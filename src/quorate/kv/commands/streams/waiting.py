@@ -4,14 +4,14 @@ from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.commands.streams.arguments import no_key_or_group, parse_id, stream_of
-from quorate.kv.commands.streams.read_call import ReadCall
+from quorate.kv.commands.streams.read_call import StreamRead
 from quorate.kv.data.streams.groups import UNKNOWN_COUNT, Group
-from quorate.kv.data.streams.ids import MIN_ID, format_id
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Demand
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import Reply
+from quorate.protocol.stream_ids import MIN_ID, format_id
 
 UNSEEN_MS: Final = 30_000
 """A blocking `XREADGROUP` that finds nothing is a write only if its consumer was not seen for this
@@ -22,7 +22,7 @@ _COUNTED_ENTRIES: Final = 500
 
 def read_demand(arguments: list[bytes]) -> Demand | None:
     """The `FindDemand` of `XREAD`. A wrong id fails its probe, and so gets the command's error."""
-    call = ReadCall(arguments[1:], is_of_group=False)
+    call = StreamRead(arguments[1:], is_of_group=False)
     if call.block_ms is None:
         return None
     first_id = len(arguments) - len(call.ids)
@@ -43,7 +43,7 @@ def read_demand(arguments: list[bytes]) -> Demand | None:
 
 def group_read_demand(arguments: list[bytes]) -> Demand | None:
     """The `FindDemand` of `XREADGROUP`. A read of pending entries always has a reply."""
-    call = ReadCall(arguments[1:], is_of_group=True)
+    call = StreamRead(arguments[1:], is_of_group=True)
     if call.block_ms is None or any(after != b">" for after in call.ids):
         return None
     return Demand(
