@@ -65,6 +65,8 @@ class Since:
     """`maxmemory-policy` can evict keys, and nodes log which keys they have read."""
     KEY_EVENTS: Final = 7
     """`notify-keyspace-events` publishes the changes of keys."""
+    SET_COMPARISONS: Final = 7
+    """`SET` has the options `IFNE`, `IFDEQ` and `IFDNE`."""
     REPLY_PARTS: Final = 7
     """A session stores a long array in parts."""
     STRING_PARTS: Final = 7

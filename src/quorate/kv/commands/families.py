@@ -3,6 +3,7 @@
 from quorate.kv.commands.blocking_pops import BLOCKING_LISTS, BLOCKING_SORTED_SETS
 from quorate.kv.commands.expiry import EXPIRY
 from quorate.kv.commands.field_expiry import FIELD_EXPIRY
+from quorate.kv.commands.field_updates import FIELD_UPDATES
 from quorate.kv.commands.geo.basic import GEO
 from quorate.kv.commands.geo.searches import GEO_SEARCHES
 from quorate.kv.commands.hashes import HASHES
@@ -25,6 +26,7 @@ from quorate.kv.commands.streams.reading import STREAM_READING
 from quorate.kv.commands.strings.basic import STRINGS
 from quorate.kv.commands.strings.bitfields import BITFIELDS
 from quorate.kv.commands.strings.bits import BITS
+from quorate.kv.commands.strings.conditional import CONDITIONAL
 from quorate.kv.commands.strings.counters import COUNTERS
 from quorate.kv.commands.strings.hyperloglog import HYPERLOGLOGS
 from quorate.kv.commands.strings.lcs import SUBSEQUENCES
@@ -32,6 +34,7 @@ from quorate.kv.table.definition import Command
 
 DATA_FAMILIES = (
     STRINGS,
+    CONDITIONAL,
     SUBSEQUENCES,
     COUNTERS,
     BITS,
@@ -41,6 +44,7 @@ DATA_FAMILIES = (
     BLOCKING_LISTS,
     HASHES,
     FIELD_EXPIRY,
+    FIELD_UPDATES,
     SETS,
     SET_ALGEBRA,
     SORTED_SETS,

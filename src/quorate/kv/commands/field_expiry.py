@@ -1,6 +1,6 @@
 """The commands on times to live of single fields of a hash. Each answers a number per field."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -21,8 +21,8 @@ from quorate.protocol.replies import Reply
 FIELD_EXPIRY = Family("hash", "Fields that expire")
 _command = partial(FIELD_EXPIRY.command, level=5, is_raw=True)
 
-_FIELDS: Final = "FIELDS numfields field [field ...]"
-_IF_FIELDS: Final = f"[NX | XX | GT | LT] {_FIELDS}"
+FIELDS_SYNTAX: Final = "FIELDS numfields field [field ...]"
+_IF_FIELDS: Final = f"[NX | XX | GT | LT] {FIELDS_SYNTAX}"
 LATEST_FIELD_DEADLINE_MS: Final = 2**46 - 1
 _SECOND_MS: Final = 1000
 _READ_STEPS: Final = 8
@@ -35,7 +35,7 @@ _CHANGED: Final = 1
 _REMOVED: Final = 2
 
 
-def _parse_fields(
+def parse_fields(
     arguments: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
 ) -> tuple[bytes, ...]:
     if arguments[0].upper() != b"FIELDS":
@@ -45,12 +45,12 @@ def _parse_fields(
     return arguments[2:]
 
 
-def _each(names: tuple[bytes, ...]) -> Iterator[bytes]:
+def each_name(names: Sequence[bytes]) -> Iterator[bytes]:
     """Returns the names, with pause points."""
     return chain.from_iterable(string_parts(names))
 
 
-def _pay_for_changes(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
+def pay_for_deadlines(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
     context.spend_always(_CHANGE_STEPS * len(names))
     pay_for_changes(context, fields, len(names), total_length(names))
 
@@ -63,7 +63,7 @@ def _deadline(context: Context, fields: Hash, field: bytes) -> int:
     return deadline_ms if deadline_ms > context.keyspace.clock.now_ms else _NO_FIELD
 
 
-def _origin_ms(context: Context) -> int:
+def origin_ms(context: Context) -> int:
     """Returns the time of `Clock` that corresponds to Unix time 0."""
     return -context.keyspace.clock.shift_ms
 
@@ -72,16 +72,16 @@ def _times(
     context: Context, key: bytes, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
 ) -> Reply:
     """Returns how long after `start_ms` fields expire, rounded up."""
-    fields, names = context.collection(key, Hash), _parse_fields(arguments)
+    fields, names = context.collection(key, Hash), parse_fields(arguments)
     context.spend_always(_READ_STEPS * len(names))
     return [
         each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
-        for each in map(partial(_deadline, context, fields), _each(names))
+        for each in map(partial(_deadline, context, fields), each_name(names))
     ]
 
 
 @_command(
-    f"HTTL key {_FIELDS}",
+    f"HTTL key {FIELDS_SYNTAX}",
     "readonly fast",
     "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
 )
@@ -89,23 +89,25 @@ def httl(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, context.time_ms, _SECOND_MS)
 
 
-@_command(f"HPTTL key {_FIELDS}", "readonly fast", "As `HTTL`, in milliseconds.")
+@_command(f"HPTTL key {FIELDS_SYNTAX}", "readonly fast", "As `HTTL`, in milliseconds.")
 def hpttl(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, context.time_ms, 1)
 
 
 @_command(
-    f"HEXPIRETIME key {_FIELDS}",
+    f"HEXPIRETIME key {FIELDS_SYNTAX}",
     "readonly fast",
     "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
 )
 def hexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    return _times(context, key, arguments, _origin_ms(context), _SECOND_MS)
+    return _times(context, key, arguments, origin_ms(context), _SECOND_MS)
 
 
-@_command(f"HPEXPIRETIME key {_FIELDS}", "readonly fast", "As `HEXPIRETIME`, in milliseconds.")
+@_command(
+    f"HPEXPIRETIME key {FIELDS_SYNTAX}", "readonly fast", "As `HEXPIRETIME`, in milliseconds."
+)
 def hpexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    return _times(context, key, arguments, _origin_ms(context), 1)
+    return _times(context, key, arguments, origin_ms(context), 1)
 
 
 def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
@@ -116,11 +118,21 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
     return new_ms < old_ms if condition == b"LT" else condition != b"NX"
 
 
-def _check_growth(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
+def check_deadline_room(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
     """Refuses deadlines for these fields if they would not fit."""
     if context.keyspace.max_memory:
-        existing = [name for name in _each(names) if fields.get(name) is not None]
+        existing = [name for name in each_name(names) if fields.get(name) is not None]
         check_additions(context, fields.deadlines or SortedSet(), existing, total_length(existing))
+
+
+def parse_deadline(context: Context, command: str, time: bytes, start_ms: int, unit_ms: int) -> int:
+    """Returns the deadline of fields that is this many units after `start_ms`."""
+    deadline_ms = start_ms + parse_integer(time) * unit_ms
+    if deadline_ms < start_ms:
+        raise CommandError("invalid expire time, must be >= 0")
+    if deadline_ms - origin_ms(context) > LATEST_FIELD_DEADLINE_MS:
+        raise CommandError(f"invalid expire time in '{command}' command")
+    return deadline_ms
 
 
 def _expire(
@@ -129,20 +141,16 @@ def _expire(
     """Lets fields expire some time after `start_ms`. The arguments begin with the key."""
     key = arguments[0]
     fields = context.collection(key, Hash)
-    deadline_ms = start_ms + parse_integer(arguments[1]) * unit_ms
-    if deadline_ms < start_ms:
-        raise CommandError("invalid expire time, must be >= 0")
-    if deadline_ms - _origin_ms(context) > LATEST_FIELD_DEADLINE_MS:
-        raise CommandError(f"invalid expire time in '{command}' command")
+    deadline_ms = parse_deadline(context, command, arguments[1], start_ms, unit_ms)
     condition = arguments[2].upper()
     rest = arguments[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else arguments[2:]
-    names = _parse_fields(rest, "Parameter `numFields` should be greater than 0")
-    _pay_for_changes(context, fields, names)
+    names = parse_fields(rest, "Parameter `numFields` should be greater than 0")
+    pay_for_deadlines(context, fields, names)
     if deadline_ms > context.time_ms:
-        _check_growth(context, fields, names)
+        check_deadline_room(context, fields, names)
     results: list[int] = []
     has_changed = False
-    for name in _each(names):
+    for name in each_name(names):
         old_ms = _deadline(context, fields, name)
         if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
             results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
@@ -188,7 +196,7 @@ def hpexpire(context: Context, *arguments: bytes) -> Reply:
     "As `HEXPIRE`, at a date in seconds since 1970.",
 )
 def hexpireat(context: Context, *arguments: bytes) -> Reply:
-    return _expire(context, "hexpireat", arguments, _origin_ms(context), _SECOND_MS)
+    return _expire(context, "hexpireat", arguments, origin_ms(context), _SECOND_MS)
 
 
 @_command(
@@ -197,22 +205,22 @@ def hexpireat(context: Context, *arguments: bytes) -> Reply:
     "As `HEXPIRE`, at a date in milliseconds since 1970.",
 )
 def hpexpireat(context: Context, *arguments: bytes) -> Reply:
-    return _expire(context, "hpexpireat", arguments, _origin_ms(context), 1)
+    return _expire(context, "hpexpireat", arguments, origin_ms(context), 1)
 
 
 @_command(
-    f"HPERSIST key {_FIELDS}",
+    f"HPERSIST key {FIELDS_SYNTAX}",
     "write fast",
     "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
 )
 def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    fields, names = context.collection(key, Hash), _parse_fields(arguments)
-    _pay_for_changes(context, fields, names)
-    if all(_deadline(context, fields, name) < 0 for name in _each(names)):
-        return [_deadline(context, fields, name) for name in _each(names)]
+    fields, names = context.collection(key, Hash), parse_fields(arguments)
+    pay_for_deadlines(context, fields, names)
+    if all(_deadline(context, fields, name) < 0 for name in each_name(names)):
+        return [_deadline(context, fields, name) for name in each_name(names)]
     context.database.prepare_change(key, fields)
     results: list[int] = []
-    for name in _each(names):
+    for name in each_name(names):
         old_ms = _deadline(context, fields, name)
         if old_ms > 0:
             fields.set_deadline(name, None)

@@ -54,14 +54,18 @@ def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> 
     pay_for_changes(context, fields, count, length)
 
 
-def _prepare_pairs(context: Context, fields: Hash, pairs: Sequence[bytes], length: int) -> None:
-    """Pays for setting fields; refuses them if they would not fit. `length` is their total size."""
+def prepare_pairs(
+    context: Context, fields: Hash, pairs: Sequence[bytes], length: int, more_bytes: int = 0
+) -> None:
+    """Pays for setting fields of this total length; refuses them unless they and more bytes fit."""
     count, name_bytes = len(pairs) // 2, length
     if length > _SHORT_PAIRS_BYTES:
         name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
     _pay_for_fields(context, fields, count, name_bytes)
-    most = fields.size_for(count, length)
-    context.check_growth(most if context.keyspace.has_room_for(most) else _growth(fields, pairs))
+    growth = fields.size_for(count, length) + more_bytes
+    if not context.keyspace.has_room_for(growth):
+        growth = _growth(fields, pairs) + more_bytes
+    context.check_growth(growth)
 
 
 def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
@@ -77,7 +81,7 @@ def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
     return growth
 
 
-def _free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) -> None:
+def free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) -> None:
     """Frees a field that has expired, before it is set again."""
     is_absent = fields.value_at(field, context.keyspace.clock.now_ms) is None
     if is_absent and fields.pop(field) is not None:
@@ -93,14 +97,14 @@ def _free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) -
 def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
     length = checked_length(context, pairs)
     fields = context.collection(key, Hash)
-    _prepare_pairs(context, fields, pairs, length)
+    prepare_pairs(context, fields, pairs, length)
     context.database.prepare_change(key, fields)
     added = 0
     for part in string_parts(pairs):
         for position in range(0, len(part), 2):
             field = part[position]
             if fields.deadlines is not None:
-                _free_if_expired(context, key, fields, field)
+                free_if_expired(context, key, fields, field)
                 fields.set_deadline(field, None)
             added += fields.set(field, part[position + 1]) is None
     context.database.update(key, fields)
@@ -120,7 +124,12 @@ def hget(context: Context, key: bytes, field: bytes) -> Reply:
     level=2,
 )
 def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
-    of_key, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
+    return values_of(context, context.collection(key, Hash), fields)
+
+
+def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[bytes | None]:
+    """Returns the value of each field or None, unless they are too long for a reply."""
+    now_ms = context.keyspace.clock.now_ms
     context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
     values: list[bytes | None] = []
     length = 0
@@ -195,10 +204,10 @@ def _store(
 ) -> None:
     """Sets a field. One that exists keeps its time to live."""
     pair = [field, value]
-    _prepare_pairs(context, fields, pair, checked_length(context, pair))
+    prepare_pairs(context, fields, pair, checked_length(context, pair))
     context.database.prepare_change(key, fields)
     if fields.deadlines is not None:
-        _free_if_expired(context, key, fields, field)
+        free_if_expired(context, key, fields, field)
     fields.set(field, value)
     context.database.update(key, fields)
     context.notify(EventClass.HASH, event, key)

@@ -51,7 +51,7 @@ class TransactionBudget:
         if work > self._work:
             raise CommandError(f"the transaction looks at more than {MAX_WORK} bytes")
         self._work -= work
-        key = command.returned_key(arguments)
+        key = command.returned_key(arguments, context.level)
         if key is not None:  # this write must not take effect if its reply is refused
             context.check_reply(_length(context, key))
         reply = command.execute_in_entry(context, arguments)

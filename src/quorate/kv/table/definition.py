@@ -166,6 +166,7 @@ class Command(Definition):
     Args:
         keys: by default `r` for a read and `w` for a write.
         cost_keys: finds the cost keys of a scripting command, which costs what its script costs.
+        earlier_syntax: a level that adds options, and the syntax before that level.
         inspects: whether it only looks at its keys, which eviction does not count as a use.
 
     Attributes:
@@ -194,6 +195,7 @@ class Command(Definition):
         is_slow: bool,
         returns: Returns,
         cost_keys: FindCostKeys | None,
+        earlier_syntax: tuple[int, str] | None,
         inspects: bool,
         waits_for: FindDemand | None,
     ) -> None:
@@ -215,7 +217,13 @@ class Command(Definition):
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
         self.is_cheap = has_short_reply and not self.may_take_long
         self._find_cost_keys = cost_keys
+        self._syntax_since = 0 if earlier_syntax is None else earlier_syntax[0]
+        self._earlier_syntax = syntax if earlier_syntax is None else Syntax(earlier_syntax[1])
         self._uses_keys = not (inspects or self.is_scripting)  # a script's calls use its keys
+
+    def syntax_at(self, level: int) -> Syntax:
+        """Returns the syntax with the options that a feature level knows."""
+        return self.syntax if level >= self._syntax_since else self._earlier_syntax
 
     def cost_keys(self, arguments: list[bytes]) -> tuple[int, ...]:
         """Returns the key by which a node estimates the work of a call, if it may take long."""
@@ -223,15 +231,18 @@ class Command(Definition):
             return self._find_cost_keys(arguments)
         return (self.cost_key,) if self.cost_key else ()
 
-    def returned_key(self, arguments: list[bytes]) -> bytes | None:
-        """Returns the key if this write answers with the value that the key had."""
+    def returned_key(self, arguments: list[bytes], level: int | None = None) -> bytes | None:
+        """Returns the key if this write answers with the value that the key had.
+
+        An entry passes its level, at which the options of later levels are errors.
+        """
         if self.returns is Returns.OLD_VALUE:
             return arguments[1]
         has_options = len(arguments) != self.syntax.plain_length
         if not has_options or self.returns is not Returns.OLD_VALUE_WITH_GET:
             return None
         try:
-            _, options = self.syntax.parse(arguments)
+            _, options = (self.syntax if level is None else self.syntax_at(level)).parse(arguments)
         except CommandError:
             return None
         return arguments[1] if "GET" in options else None
@@ -246,7 +257,7 @@ class Command(Definition):
             context.options = NO_OPTIONS
             reply = self.run(context, *arguments[1:])
         else:
-            values, context.options = self.syntax.parse(arguments)
+            values, context.options = self.syntax_at(context.level).parse(arguments)
             if len(arguments) > PART_ITEMS:
                 pause_point()
             reply = self.run(context, *values)
@@ -319,6 +330,7 @@ class Family:
         is_slow: bool = False,
         returns: Returns = Returns.OTHER,
         cost_keys: FindCostKeys | None = None,
+        earlier_syntax: tuple[int, str] | None = None,
         inspects: bool = False,
         waits_for: FindDemand | None = None,
     ) -> Callable[[Run], Run]:
@@ -341,6 +353,7 @@ class Family:
                 is_slow=is_slow,
                 returns=returns,
                 cost_keys=cost_keys,
+                earlier_syntax=earlier_syntax,
                 inspects=inspects,
                 waits_for=waits_for,
             )

@@ -136,7 +136,7 @@ class Parser:
         if not is_plain:
             if self.level < Since.LOGGED_COMMANDS and is_set_with_options(arguments):
                 raise CommandError("syntax error")
-            command.syntax.parse(arguments)
+            command.syntax_at(self.level).parse(arguments)
         if size > self._shortest_limit:
             self.check_sizes(command, arguments)
         if not command.is_write:

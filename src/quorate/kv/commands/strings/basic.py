@@ -1,11 +1,12 @@
 """The commands on strings."""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from quorate.kv.commands.members import check_replacement
+from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISONS, is_met
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.packing import KEY_BYTES
+from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
 from quorate.kv.data.values import Growing, String, wrong_type
 from quorate.kv.errors import CommandError
 from quorate.kv.long_strings import copy_string, frozen
@@ -21,7 +22,9 @@ from quorate.slices import in_parts, pause_point
 
 STRINGS = Family("string", "Strings")
 
-_EXPIRY = "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
+EXPIRY_SYNTAX = (
+    "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
+)
 
 KEYS_PER_PART: Final = 64
 """Keys between two pause points. A key may be long, or hold a thousand members to be freed."""
@@ -168,10 +171,15 @@ def _key_of_set(arguments: list[bytes]) -> UsedKeys:
 
 
 @STRINGS.command(
-    f"SET key value [NX | XX | IFEQ comparison-value] [GET] [{_EXPIRY} | KEEPTTL]",
+    f"SET key value [NX | XX | {COMPARISON_SYNTAX}] [GET] [{EXPIRY_SYNTAX} | KEEPTTL]",
     "write denyoom",
-    "Sets the value of a key: always, or only if it does not exist (NX), exists (XX) or has a "
-    "certain value (IFEQ). Answers OK, or nil if it was not set; with GET, the old value.",
+    "Sets the value of a key: always, or only if it does not exist (NX), exists (XX), has a "
+    "certain value (IFEQ) or not (IFNE), or a certain `DIGEST` (IFDEQ) or not (IFDNE). The last "
+    "three need level 7. Answers OK, or nil if it was not set; with GET, the old value.",
+    earlier_syntax=(
+        Since.SET_COMPARISONS,
+        f"SET key value [NX | XX | IFEQ comparison-value] [GET] [{EXPIRY_SYNTAX} | KEEPTTL]",
+    ),
     returns=Returns.OLD_VALUE_WITH_GET,
     keys=_key_of_set,
 )
@@ -181,15 +189,17 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
         return _set(context, key, value)
     if len(value) > context.keyspace.max_value_bytes:
         raise context.keyspace.too_long()
-    deadline_ms = _deadline(context, options, "set")
-    compares = "IFEQ" in options
+    deadline_ms = deadline_of(context, options, "set")
+    comparison = _comparison_of(context, key, options)
     if "GET" in options:
         previous = _string_to_answer(context, key)
     else:
-        previous = string_in(context, key) if compares else None
+        previous = string_in(context, key) if comparison else None
     old = database.get(key)
-    refusal = "XX" if old is None else "NX"
-    if refusal not in options and (not compares or previous == options["IFEQ"]):
+    may_set = ("XX" if old is None else "NX") not in options
+    if comparison:
+        may_set = is_met(context, comparison, cast("bytes", options[comparison]), previous)
+    if may_set:
         if "KEEPTTL" in options and old is not None:
             deadline_ms = database.deadline(key)
         _set(context, key, value, deadline_ms, is_deadline_kept="KEEPTTL" in options)
@@ -200,7 +210,21 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
     return None if previous is None else frozen(previous)
 
 
-def _deadline(context: Context, options: Options, command: str) -> int | None:
+def _comparison_of(context: Context, key: bytes, options: Options) -> str:
+    """Returns the option of `SET` that compares the value; empty if there is none.
+
+    A comparison needs the right to read. `_key_of_set` cannot ask for it on behalf of the options
+    of level 7, because at earlier levels they have to stay syntax errors for every user.
+    """
+    for comparison in COMPARISONS:
+        if comparison in options:
+            if comparison != "IFEQ" and context.check_permission is not None:
+                context.check_permission(STRINGS.commands[b"SET"], [b"SET", key, b"", b"GET"])
+            return comparison
+    return ""
+
+
+def deadline_of(context: Context, options: Options, command: str) -> int | None:
     """Returns the deadline that the options of a command set; None if they set none.
 
     Raises:
@@ -229,7 +253,18 @@ def _deadline(context: Context, options: Options, command: str) -> int | None:
     "Sets several keys at one instant. Answers OK.",
 )
 def mset(context: Context, *pairs: bytes) -> Reply:
-    database, count, size = context.database, len(pairs) // 2, 0
+    database, count = context.database, len(pairs) // 2
+    prepare_strings(context, pairs, have_deadlines=False)
+    for number in range(count):
+        _pause_at(number)
+        database.set(pairs[2 * number], pairs[2 * number + 1])
+        context.notify(EventClass.STRING, b"set", pairs[2 * number])
+    return OK
+
+
+def prepare_strings(context: Context, pairs: Sequence[bytes], *, have_deadlines: bool) -> None:
+    """Pays for setting keys to values; refuses them if one is too long, or they would not fit."""
+    count, size = len(pairs) // 2, 0
     context.spend(CHANGE_STEPS * count)
     for number in range(count):
         _pause_at(number)
@@ -237,13 +272,10 @@ def mset(context: Context, *pairs: bytes) -> Reply:
         if len(value) > context.keyspace.max_value_bytes:
             raise context.keyspace.too_long()
         size += KEY_BYTES + len(key) + len(value)
+        if have_deadlines:
+            size += DEADLINE_BYTES + len(key)
     if context.level >= Since.MEMORY_MARGIN and not context.keyspace.has_room_for(size):
         context.check_growth(size - _size_of_distinct(context, pairs[::2]))
-    for number in range(count):
-        _pause_at(number)
-        database.set(pairs[2 * number], pairs[2 * number + 1])
-        context.notify(EventClass.STRING, b"set", pairs[2 * number])
-    return OK
 
 
 def _size_of_distinct(context: Context, keys: Sequence[bytes]) -> int:
@@ -295,7 +327,7 @@ def setnx(context: Context, key: bytes, value: bytes) -> Reply:
     level=2,
 )
 def setex(context: Context, key: bytes, seconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline(context, {"EX": seconds}, "setex")
+    deadline_ms = deadline_of(context, {"EX": seconds}, "setex")
     return _set(context, key, value, deadline_ms)
 
 
@@ -306,7 +338,7 @@ def setex(context: Context, key: bytes, seconds: int, value: bytes) -> Reply:
     level=2,
 )
 def psetex(context: Context, key: bytes, milliseconds: int, value: bytes) -> Reply:
-    deadline_ms = _deadline(context, {"PX": milliseconds}, "psetex")
+    deadline_ms = deadline_of(context, {"PX": milliseconds}, "psetex")
     return _set(context, key, value, deadline_ms)
 
 
@@ -364,7 +396,7 @@ def getdel(context: Context, key: bytes) -> Reply:
 
 
 @STRINGS.command(
-    f"GETEX key [{_EXPIRY} | PERSIST]",
+    f"GETEX key [{EXPIRY_SYNTAX} | PERSIST]",
     "write fast",
     "The value of a key, or nil. The options change when it expires.",
     level=2,
@@ -376,7 +408,7 @@ def getex(context: Context, key: bytes) -> Reply:
     value = _string_to_answer(context, key)
     if value is None:
         return None
-    deadline_ms = _deadline(context, options, "getex")
+    deadline_ms = deadline_of(context, options, "getex")
     if options:
         context.spend(DEADLINE_STEPS)
     reply = frozen(value)

@@ -1,0 +1,34 @@
+"""The conditions on the value of a string that `SET` and `DELEX` share."""
+
+from typing import Final
+
+from xxhash import xxh3_64_hexdigest
+
+from quorate.kv.data.values import String
+from quorate.kv.errors import CommandError
+from quorate.kv.table.context import Context
+from quorate.kv.work import COPIED_PER_STEP
+
+COMPARISONS: Final = ("IFEQ", "IFNE", "IFDEQ", "IFDNE")
+COMPARISON_SYNTAX: Final = (
+    "IFEQ comparison-value | IFNE comparison-value | IFDEQ digest | IFDNE digest"
+)
+_DIGEST_LENGTH: Final = 16
+
+
+def digest_of(context: Context, value: String) -> bytes:
+    """Returns the XXH3 hash of 64 bits in hexadecimal, as Redis does."""
+    context.spend(len(value) // COPIED_PER_STEP)
+    return xxh3_64_hexdigest(value).encode()
+
+
+def is_met(context: Context, comparison: str, operand: bytes, value: String | None) -> bool:
+    """Whether a string meets one of `COMPARISONS`. A missing one differs from every operand."""
+    wants_equal = comparison.endswith("EQ")
+    if value is None:
+        return not wants_equal
+    if not comparison.startswith("IFD"):
+        return (value == operand) == wants_equal
+    if len(operand) != _DIGEST_LENGTH:
+        raise CommandError(f"must be exactly {_DIGEST_LENGTH} hexadecimal characters")
+    return (digest_of(context, value) == operand.lower()) == wants_equal

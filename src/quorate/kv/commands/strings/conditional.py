@@ -1,0 +1,130 @@
+"""The conditional writes of strings from Redis 8.4 and Valkey 9, which locks and sessions use."""
+
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.strings.basic import (
+    DEADLINE_STEPS,
+    EXPIRY_SYNTAX,
+    KEYS_PER_PART,
+    LOOKUP_STEPS,
+    deadline_of,
+    prepare_strings,
+    string_in,
+)
+from quorate.kv.commands.strings.comparisons import (
+    COMPARISON_SYNTAX,
+    COMPARISONS,
+    digest_of,
+    is_met,
+)
+from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.values import String
+from quorate.kv.errors import CommandError
+from quorate.kv.table.access import READ, WRITE, UsedKeys
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import parse_at_least
+from quorate.kv.table.syntax import Syntax
+from quorate.protocol.replies import Reply
+from quorate.slices import in_parts
+
+CONDITIONAL = Family("string", "Conditional writes")
+_command = partial(CONDITIONAL.command, level=7)
+
+_MSETEX_OPTIONS: Final = f"[NX | XX] [{EXPIRY_SYNTAX} | KEEPTTL]"
+_OPTIONS_ALONE: Final = Syntax(f"MSETEX {_MSETEX_OPTIONS}")
+_GREATEST_NUMKEYS: Final = 2**31 - 1
+
+
+@_command(
+    "DIGEST key",
+    "readonly fast",
+    "The hash of a value, for the conditions IFDEQ and IFDNE; nil if the key does not exist.",
+    is_slow=True,
+)
+def digest(context: Context, key: bytes) -> Reply:
+    value = string_in(context, key)
+    return None if value is None else digest_of(context, value)
+
+
+@_command(
+    f"DELEX key [{COMPARISON_SYNTAX}]",
+    "write fast",
+    "Removes a key: always, or only if its value is equal (IFEQ) or not (IFNE), or its `DIGEST` is "
+    "equal (IFDEQ) or not (IFDNE). Answers 1, or 0 if nothing was removed.",
+    is_raw=True,
+    keys=lambda arguments: [(arguments[1], READ | WRITE if len(arguments) > 2 else WRITE)],
+)
+def delex(context: Context, key: bytes, *condition: bytes) -> Reply:
+    if len(condition) not in {0, 2}:
+        raise CommandError("wrong number of arguments for 'delex' command")
+    if not condition:
+        return int(context.delete(key))
+    value = context.database.get(key)
+    if value is None:
+        return 0
+    if not isinstance(value, String):
+        raise CommandError("Key should be of string type if conditions are specified")
+    comparison = condition[0][:6].upper().decode("latin-1")
+    if comparison not in COMPARISONS:
+        raise CommandError("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+    return int(is_met(context, comparison, condition[1], value) and context.delete(key))
+
+
+@_command(
+    "DELIFEQ key value",
+    "write fast",
+    "Removes a key if it has this value. Answers 1, or 0 if nothing was removed.",
+    keys="rw",
+)
+def delifeq(context: Context, key: bytes, value: bytes) -> Reply:
+    return int(string_in(context, key) == value and context.delete(key))
+
+
+def _count_pairs(numkeys: bytes, following: int) -> int:
+    count = parse_at_least(numkeys, 1, "invalid numkeys value")
+    if count > _GREATEST_NUMKEYS:
+        raise CommandError("invalid numkeys value")
+    if 2 * count > following:
+        raise CommandError("wrong number of key-value pairs")
+    return count
+
+
+def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
+    try:
+        end = 2 + 2 * _count_pairs(arguments[1], len(arguments) - 2)
+    except CommandError:
+        return []  # the command refuses the call before it touches a key
+    return [(key, WRITE) for part in in_parts(arguments[2:end:2]) for key in part]
+
+
+@_command(
+    f"MSETEX numkeys key value [key value ...] {_MSETEX_OPTIONS}",
+    "write denyoom",
+    "Sets several keys at one instant, with one time to live: always, or only if none exists (NX) "
+    "or all do (XX). Answers 1, or 0 if nothing was set.",
+    is_raw=True,
+    keys=_keys_of_msetex,
+)
+def msetex(context: Context, numkeys: bytes, *arguments: bytes) -> Reply:
+    database, count = context.database, _count_pairs(numkeys, len(arguments))
+    end = 2 * count
+    pairs, (_, options) = arguments[:end], _OPTIONS_ALONE.parse([b"MSETEX", *arguments[end:]])
+    deadline_ms, keeps = deadline_of(context, options, "msetex"), "KEEPTTL" in options
+    context.spend((LOOKUP_STEPS + DEADLINE_STEPS) * count)
+    if "NX" in options or "XX" in options:
+        for keys in in_parts(pairs[::2], KEYS_PER_PART):
+            if any((database.size_of(key) is None) == ("XX" in options) for key in keys):
+                return 0
+    prepare_strings(context, pairs, have_deadlines=keeps or deadline_ms is not None)
+    for part in in_parts(pairs, 2 * KEYS_PER_PART):
+        for position in range(0, len(part), 2):
+            key = part[position]
+            if keeps:
+                deadline_ms = None if database.size_of(key) is None else database.deadline(key)
+            database.set(key, part[position + 1], deadline_ms)
+            context.notify(EventClass.STRING, b"set", key)
+            if deadline_ms is not None and not keeps:
+                context.notify(EventClass.GENERIC, b"expire", key)
+    return 1
