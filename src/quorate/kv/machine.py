@@ -58,7 +58,7 @@ from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.table.definition import Command
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
-from quorate.kv.writes import AnyWrite, as_request, decode_long_write, decode_write
+from quorate.kv.writes import WITHOUT_DATA, AnyWrite, as_request, decode_long_write, decode_write
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
 from quorate.slices import pause_point
@@ -68,16 +68,6 @@ _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
-_NEEDS_NO_ROOM: Final = (
-    SetUser,
-    DeleteUsers,
-    SetAdmin,
-    SetMaxMemory,
-    ChangeSettings,
-    ProposeMaxMemory,
-    MarkReads,
-    Shrink,
-)
 
 
 class KeyValueMachine:
@@ -186,7 +176,7 @@ class KeyValueMachine:
             return OK_REPLY
         if not is_short:
             pause_point()
-        if keyspace.evicts and not isinstance(decoded, _NEEDS_NO_ROOM):
+        if keyspace.evicts and not isinstance(decoded, WITHOUT_DATA):
             self._context.position = self._position  # for the evictor's random numbers
             execute = partial(self._apply_and_count, decoded, len(command))
             reply = self._evictor.run_write(execute, len(command))

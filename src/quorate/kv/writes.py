@@ -1,7 +1,7 @@
 """Writes of all levels as bytes of the log."""
 
 from itertools import chain
-from typing import Final
+from typing import Final, get_args
 
 import msgspec
 
@@ -27,6 +27,8 @@ from quorate.slices import in_parts
 
 _OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep
 AnyWrite = LoggedCommand | LoggedTransaction | LongTransaction | _OtherWrite
+WITHOUT_DATA: Final = get_args(UserChange | SettingsChange | Upkeep)
+"""The kinds of write that add no keys, so that none are evicted for them."""
 
 decode_write: Final = msgspec.msgpack.Decoder(
     LoggedCommand | LoggedTransaction | _OtherWrite

@@ -148,6 +148,7 @@ def test_the_status_of_each_node(cluster):
             "memory_bytes": 0,
             "data_bytes": 124,
             "max_memory": 0,
+            "can_evict": False,
             "is_replaying": False,
             "date_ms": pytest.approx(server.clock.unix_ms, abs=1),
             "clocks": [{"id": node, "clock_ms": server.clock.unix_ms} for node in (1, 2, 3)],

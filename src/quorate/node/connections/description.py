@@ -60,6 +60,7 @@ def _flags(client: Connection) -> str:
         "B": tracker is not None and tracker.options.is_broadcast,
         "c": client.closing,
         "U": bool(unix_path(client.addresses[0])),
+        "T": not state.touches,
     }
     return "".join(letter for letter, is_set in flags.items() if is_set) or "N"
 
