@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
-from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Upkeep
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
@@ -56,6 +56,8 @@ def _describe_command(command: bytes) -> str:
         calls = [arguments for _, arguments in write.calls]
         names = _listed(dict.fromkeys(map(_name, calls)))
         return f"a transaction of {names}{_keys(calls)}"
+    if isinstance(write, Upkeep):
+        return "a node's own write for eviction"
     return "a change of users or settings"
 
 

@@ -17,7 +17,7 @@ from quorate.archive.node_data import NodeData
 from quorate.archive.skipping import is_made
 from quorate.cli.backups.recover_skip import recover_without
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.formats.entries import SetMaxMemory, encode_request
+from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import Place
 from quorate.runtime.files.disk import DirectoryDisk
@@ -45,6 +45,7 @@ CAUSES = {
         (command("FLUSHALL"), "FLUSHALL in database 0"),
         (transaction("INCR a", "SET b secret", "INCR a"), "a transaction of INCR, SET on 'a', 'b'"),
         (encode_request(SetMaxMemory("", 1)), "a change of users or settings"),
+        (encode_request(Shrink()), "a node's own write for eviction"),
     ],
 )
 def test_a_command_is_shown_without_values(encoded, text):
