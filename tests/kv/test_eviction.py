@@ -10,12 +10,17 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import KeyChanged, KeysRead
 from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import LEAST_PLACES
 from quorate.kv.data.settings import EvictionPolicy
+from quorate.kv.data.subscriber_counts import CHANNEL
 from quorate.kv.eviction.evictor import SHRINK_STEPS, WRITE_STEPS
+from quorate.kv.eviction.victims import Victims
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.entries import MarkReads, Shrink
 from quorate.kv.query import Query
+from quorate.kv.table.context import Random
+from quorate.kv.table.settings import with_changes
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 KIB, MIB = 1024, 1024 * 1024
@@ -181,6 +186,19 @@ def test_eviction_is_a_change_of_the_key():
         NULL_ARRAY
     )
     assert KeyChanged(b"victim") in server.machine.take_events()
+
+
+def test_eviction_is_a_key_space_event():
+    keyspace, channel = Keyspace(), b"__keyevent@3__:evicted"
+    texts = {"maxmemory": "1", "maxmemory-policy": "allkeys-lru", "notify-keyspace-events": "Ee"}
+    keyspace.configure(with_changes(keyspace.settings, texts, 7))
+    keyspace.subscribers.set_count(1, CHANNEL + channel, 1, index=1)
+    keyspace.databases[3].set(b"victim", b"v")
+    keyspace.events.has_listener = True
+    Victims(keyspace, Random(1, 1)).evict(0, WRITE_STEPS)
+    assert [(each.channel, each.message) for each in keyspace.events.take()] == [
+        (channel, b"victim")
+    ]
 
 
 # ---------------------------------------------------------------------- room
