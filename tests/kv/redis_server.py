@@ -54,6 +54,10 @@ class Redis:
     def close(self):
         self._connection.close()
 
+    def send(self, *words):
+        """Sends a command, and leaves its reply to a later call."""
+        self._connection.sendall(encode(*words))
+
     def execute_with(self, read, *words):
         """Returns the reply as a function reads it from a file."""
         self._connection.sendall(encode(*words))

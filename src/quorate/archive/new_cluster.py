@@ -68,6 +68,7 @@ def write_new_cluster(
     if index < replay.index + _MIN_INDEX_JUMP:  # the time still keeps two such restores apart
         index = replay.index + _MIN_INDEX_JUMP + date_us % _MIN_INDEX_JUMP
     state.begin_new_history(index=index, term=_FIRST_TERM)
+    replay.machine.drop_subscribers()
     write_snapshot(disk, replay, Configuration(voters=(member,)))
     if replay.machine.users.index:  # else a node would need no login until it has read the snapshot
         save_users(disk, replay.machine.users)

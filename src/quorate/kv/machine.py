@@ -48,6 +48,12 @@ from quorate.kv.formats.entries import (
     encode_reply,
 )
 from quorate.kv.formats.short_writes import Append, Put, ShortWrite
+from quorate.kv.formats.subscriptions import (
+    CountSubscribers,
+    DropSubscribers,
+    SubscriberChange,
+    change_subscribers,
+)
 from quorate.kv.hits import count_hits
 from quorate.kv.old_levels import caps, level1
 from quorate.kv.old_levels.transactions import TransactionBudget
@@ -214,6 +220,8 @@ class KeyValueMachine:
             return self._set_default_max_memory(write)
         if isinstance(write, (MarkReads, Shrink)):
             return self._keep_up_cache(write)
+        if isinstance(write, (CountSubscribers, DropSubscribers)):
+            return self._change_subscribers(write)
         if self._trusts_anonymous and self._needs_no_checks(write, size):
             return short_writes.apply(write, self._keyspace)
         return self._execute(as_request(write), size)
@@ -284,14 +292,24 @@ class KeyValueMachine:
         self._evictor.mark_reads(write.key_hashes)
         return OK_REPLY
 
+    def _change_subscribers(self, change: SubscriberChange) -> bytes:
+        if self._level < Since.MESSAGES:
+            return MALFORMED_REPLY
+        self._context.steps = change_subscribers(change, self._keyspace)
+        return OK_REPLY
+
     def _set_users(self, users: Users) -> None:
         self.users = users
         self._unrestricted = users.unrestricted
+        self._limited_in_channels = users.limited_in_channels
         self._trusts_anonymous = ANONYMOUS in self._unrestricted
         self._keyspace.events.add(UsersChanged(users))
 
     def _must_check(self, user: str) -> bool:
         return user not in self._unrestricted and self._level >= Since.USERS
+
+    def _must_check_channels(self, user: str) -> bool:
+        return user in self._limited_in_channels and self._level >= Since.MESSAGES
 
     def _begin(self, database: int) -> Context:
         """Prepares the execution of the next command in the present entry."""
@@ -315,7 +333,10 @@ class KeyValueMachine:
         if any(each.database >= DATABASES for each in watched):
             return MALFORMED_REPLY
         self._context.check_permission = None
-        if self._must_check(user):
+        if self._must_check(user) or (
+            self._must_check_channels(user)
+            and any(command.channel_right or command.is_scripting for command in commands)
+        ):
             sender = self.users.find(user)
             transactions.check(watched, calls, sender, self._level)
             self._context.check_permission = sender.check
@@ -370,6 +391,9 @@ class KeyValueMachine:
         context.check_permission = None
         if self._must_check(request.user):
             context.check_permission = check = self.users.find(request.user).check
+            check(command, arguments, self._level)
+        elif self._must_check_channels(request.user):
+            context.check_permission = check = self.users.find(request.user).check_channels
             check(command, arguments, self._level)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
@@ -512,6 +536,11 @@ class KeyValueMachine:
         self._keyspace.resume_key_events()
         if users is not None:
             self._set_users(users)
+
+    def drop_subscribers(self) -> None:
+        """Drops the counts of all nodes, because the data begins a new cluster."""
+        for node in [*self._keyspace.subscribers.nodes]:
+            self._keyspace.subscribers.drop(node)
 
     def free(self) -> bool:
         """Frees some memory of what was removed. Returns whether there is more."""

@@ -21,11 +21,12 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.formats.short_writes import ShortWrite
+from quorate.kv.formats.subscriptions import SubscriberChange
 from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
 from quorate.slices import in_parts
 
-_OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep
+_OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep | SubscriberChange
 AnyWrite = LoggedCommand | LoggedTransaction | LongTransaction | _OtherWrite
 WITHOUT_DATA: Final = get_args(UserChange | SettingsChange | Upkeep)
 """The kinds of write that add no keys, so that none are evicted for them."""

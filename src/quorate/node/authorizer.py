@@ -81,7 +81,7 @@ class Authorizer:
             CommandError: it is refused.
         """
         state = connection.state
-        if state.is_trusted and not (command.traits and _needs_current_state(command, state)):
+        if self.admits_at_once(connection, command, arguments):
             return True
         command.syntax.check_length(arguments)
         if "no_auth" in command.flags:
@@ -93,6 +93,15 @@ class Authorizer:
             return self._admits(connection, command, arguments, now)
         except CommandError as error:
             raise state.transactions.refuse(command, error) from None
+
+    def admits_at_once(
+        self, connection: Connection, command: Definition, arguments: Arguments
+    ) -> bool:
+        """Whether a request of a trusted client needs no further check, and so no wait."""
+        state = connection.state
+        if not state.is_trusted or (command.traits and _needs_current_state(command, state)):
+            return False
+        return not command.channel_right or self._denial(connection, command, arguments) is None
 
     def _admits(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
@@ -229,7 +238,10 @@ class Authorizer:
     ) -> CommandError | None:
         try:
             user = self._user(connection)
-            if user.id not in self._known.users.unrestricted:
+            users = self._known.users
+            if user.id not in users.unrestricted or (
+                command.channel_right and user.id in users.limited_in_channels
+            ):
                 check_call(user, command, arguments, self._parser)
         except (NoLoginError, DeniedError) as denial:
             return denial
@@ -255,11 +267,11 @@ class Authorizer:
     ) -> CommandError:
         """Adds a denial to `ACL LOG`, and returns it."""
         if isinstance(denial, DeniedError):
-            reason, subject = (
-                ("command", denial.command.encode()) if denial.key is None else ("key", denial.key)
-            )
+            subject = denial.command.encode() if denial.key is None else denial.key
             user = connection.state.user_name
-            self._logins.denials.add(connection, now, reason=reason, subject=subject, user=user)
+            self._logins.denials.add(
+                connection, now, reason=denial.reason, subject=subject, user=user
+            )
         return denial
 
     def count_refusal(self, connection: Connection, now: int) -> None:

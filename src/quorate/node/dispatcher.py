@@ -23,9 +23,11 @@ from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Waiter, deadline_after
+from quorate.node.messages.broker import Broker
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
+from quorate.node.parsing.subscribed_mode import check_while_subscribed
 from quorate.node.parsing.transaction_limits import check_queued
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
@@ -58,6 +60,7 @@ class Dispatcher:
         backups: Backups,
         blocked: BlockedClients,
         memory: ClientMemory,
+        broker: Broker,
         connections: dict[int, Connection],
         trackers: Trackers,
     ) -> None:
@@ -70,6 +73,7 @@ class Dispatcher:
             memory,
             connections,
             blocked=blocked,
+            broker=broker,
             trackers=trackers,
         )
         self.killed = self._gateway.killed
@@ -150,7 +154,10 @@ class Dispatcher:
         self._count_incomplete(connection, now)
         final_reply = connection.final_reply
         if final_reply is not None and not (
-            connection.unread or connection.closing or connection.is_blocked
+            connection.unread
+            or connection.closing
+            or connection.is_blocked
+            or connection.awaits_confirmation
         ):
             connection.answer(final_reply)
             connection.closing = True
@@ -205,7 +212,9 @@ class Dispatcher:
             if self._admits(connection, command, arguments, now):
                 self._run(connection, command, arguments, now)
             return
-        needs_no_check = state.is_trusted and not self.shedding.obstacle
+        needs_no_check = state.is_trusted and not (
+            self.shedding.obstacle or state.is_subscribed or command.channel_right
+        )
         if needs_no_check or self._admits(connection, command, arguments, now):
             size = pending_bytes(arguments)
             request = self._parser.parse(command, arguments, state, size)
@@ -233,7 +242,11 @@ class Dispatcher:
             connection.unread.clear()
             connection.final_reply = LOADING
             return False
-        return self._authorizer.admits(connection, command, arguments, now)
+        if not self._authorizer.admits(connection, command, arguments, now):
+            return False
+        if connection.state.is_subscribed:
+            check_while_subscribed(connection.state, command, arguments, self._parser.level)
+        return True
 
     def _run(
         self, connection: Connection, command: NodeCommand, arguments: Arguments, now: int
@@ -247,7 +260,7 @@ class Dispatcher:
             self._show(connection, command, arguments, now)
             is_shown = False
         result = context.run(command)
-        if is_shown:
+        if is_shown and not isinstance(result, Wait):
             self._show(connection, command, arguments, now)
         if isinstance(result, (SessionOperation, Write, Read, RelayedCommand)):
             self._begin(connection, command, arguments, result, context.size, now)

@@ -27,6 +27,7 @@ from quorate.node.connections.stalled import stalled_connections
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
+from quorate.node.messages.broker import Broker
 from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.parsing.parser import Parser
@@ -66,6 +67,7 @@ class Gateway:
         node_writes: takes the writes of the node that are never abandoned.
         trackers: the connections with `CLIENT TRACKING`.
         blocked: the clients that wait for an element.
+        broker: has the subscribers.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -121,6 +123,17 @@ class Gateway:
             pending=self._pending,
             interest=self.interest,
         )
+        self.broker = Broker(
+            replica,
+            node.overview,
+            node.meter,
+            self._known,
+            limits,
+            process=own_session.process,
+            pending=self._pending,
+            waits=self._waits,
+            pushes=self._pushes,
+        )
         self._login_watch = LoginWatch(node.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits)
         self._dispatcher = Dispatcher(
@@ -132,6 +145,7 @@ class Gateway:
             backups=self._backups,
             blocked=self.blocked,
             memory=self._memory,
+            broker=self.broker,
             connections=self._connections,
             trackers=self.trackers,
         )
@@ -221,6 +235,7 @@ class Gateway:
         if connection is None:
             return
         self.blocked.forget(connection)
+        self.broker.forget(connection)
         self._waits.end(connection, now)
         self._reads.forget(connection)
         self._dispatcher.forget(connection)
@@ -410,13 +425,16 @@ class Gateway:
         if report.ticket in self._user_reads.waiting:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
+        elif report.ticket in self.broker.barriers:
+            self.broker.barrier_reached(report.ticket)
         else:
             self._pending.take_report(report, now)
 
-    def machine_replaced(self, now: int) -> None:  # noqa: ARG002 - for the subscribers
+    def machine_replaced(self, now: int) -> None:
         """Handles the first machine, or one from a snapshot: events before it may be missing."""
         self.trackers.finish_all()
         self.blocked.machine_replaced()
+        self.broker.machine_replaced(now)
 
     def work_measured(self, event: WorkMeasured) -> None:
         """Updates the estimated cost of a write that may be slow."""
@@ -458,6 +476,8 @@ class Gateway:
         if self._backups.deadline is not None:
             self._backups.expire(now)
         self._waits.end_due(now)
+        if self.broker.is_used:
+            self.broker.advance(ready, now, is_refusing=refusal is not None)
         dispatcher = self._dispatcher
         if self._monitors.count:
             dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
@@ -500,6 +520,7 @@ class Gateway:
             or (self.trackers.is_used and self.trackers.needs_turn)
             or self._dispatcher.has_effects
             or self._pushes.has_overflowed
+            or (self.broker.is_used and self.broker.has_work)
             or ((self._reads.wanting_room or self._pushes.due) and self._memory.has_room_next_turn)
         ):
             return now

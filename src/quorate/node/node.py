@@ -21,8 +21,11 @@ from quorate.kv.data.events import (
     KeyChanged,
     KeysRead,
     KeysTracked,
+    MessagesDropped,
+    Published,
     ScriptLogged,
     SettingsChanged,
+    SubscribersCounted,
     WorkMeasured,
 )
 from quorate.kv.formats.contents import KeyspaceHash
@@ -381,6 +384,12 @@ class Node:
             elif isinstance(event, (KeyChanged, AllKeysChanged)):
                 self.gateway.trackers.take_event(event)
                 self.gateway.blocked.queues.take_event(event)
+            elif isinstance(event, Published):
+                self.gateway.broker.published(event)
+            elif isinstance(event, SubscribersCounted):
+                self.gateway.broker.counted(event, now)
+            elif isinstance(event, MessagesDropped):
+                self.gateway.broker.close_all("key-space events took too much work", now)
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):

@@ -54,6 +54,9 @@ LIMITS = {
         "pipeline exceeds maximum",
         "send shorter pipelines, free space on the disk, or raise --max-spool-bytes",
     ),
+    "subscriptions": Limit(
+        "subscriptions of the cluster exceed", "end unused subscriptions, or raise maxmemory"
+    ),
     "other": Limit("exceeds? maximum", "the error names the limit; see docs/reference/limits.md"),
 }
 """The limits, by the names that metrics, log and status show. The first match wins."""

@@ -25,6 +25,9 @@ class Trait(Enum):
     READS_SETTINGS = auto()
     """It shows or compares the cluster's settings. The node waits briefly for the current ones."""
 
+    WHILE_SUBSCRIBED = auto()
+    """A subscribed client may send it in RESP2 too, where replies look like messages."""
+
     # ------------------------------------------------------------------ transactions
 
     NOT_QUEUED = auto()

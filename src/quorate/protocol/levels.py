@@ -79,6 +79,8 @@ class Since:
     """Some rare calls get Redis's result or error, which earlier levels do not give."""
     WATCHES_SURVIVE_FLUSH: Final = 7
     """`FLUSHDB` and `FLUSHALL` abort no transaction that watches only missing keys."""
+    MESSAGES: Final = 7
+    """Publish and subscribe, with replicated counts of subscribers and permissions on channels."""
     DATE_CORRECTION: Final = 7
     """An operator can correct the cluster's Unix time."""
     COMPARISON: Final = 7

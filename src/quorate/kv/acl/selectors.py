@@ -11,7 +11,15 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
-from quorate.kv.table.access import CATEGORIES, READ, READ_ALL, WRITE
+from quorate.kv.table.access import (
+    CATEGORIES,
+    CHANNEL_NAME,
+    CHANNEL_PATTERN,
+    MAX_CHANNEL_BYTES,
+    READ,
+    READ_ALL,
+    WRITE,
+)
 from quorate.kv.table.key_patterns import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
@@ -74,7 +82,9 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         return {}
 
     def allows_key(self, key: bytes, needed: int) -> bool:
-        """Whether one pattern gives all these rights on a key."""
+        """Whether one pattern gives all these rights on a key, or allows a channel."""
+        if needed >= CHANNEL_NAME:
+            return self.allows_channel(key, is_pattern=needed == CHANNEL_PATTERN)
         if needed == READ_ALL:
             return self.keys is None or any(
                 pattern == b"*" and rights & READ for pattern, rights in self.keys
@@ -87,6 +97,18 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     @cached_property
     def _patterns(self) -> list[tuple[Matcher, int]]:
         return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
+
+    def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:
+        """Whether it allows a channel. As in Redis, a pattern has to be one of its own."""
+        if self.channels is None:
+            return True
+        if is_pattern:
+            return name in self.channels
+        return len(name) <= MAX_CHANNEL_BYTES and any(match(name) for match in self._channels)
+
+    @cached_property
+    def _channels(self) -> list[Matcher]:
+        return [compile_pattern(pattern) for pattern in self.channels or ()]
 
     # ------------------------------------------------------------------ rules
 

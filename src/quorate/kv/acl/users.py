@@ -17,7 +17,7 @@ import msgspec
 from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events import Change
 from quorate.kv.errors import CommandError
-from quorate.kv.table.access import ANY, UsedKeys
+from quorate.kv.table.access import ANY, CHANNEL_NAME, UsedKeys
 from quorate.kv.table.definition import Definition
 from quorate.slices import pause_point
 
@@ -47,15 +47,21 @@ class DeniedError(CommandError):
 
     Attributes:
         command: the name of the command.
-        key: the one that is not allowed; None if the command is not.
+        key: the key or channel that is not allowed; None if the command is not.
+        reason: what is not allowed: `command`, `key` or `channel`.
     """
 
-    def __init__(self, user: bytes, command: str, key: bytes | None = None) -> None:
+    def __init__(
+        self, user: bytes, command: str, key: bytes | None = None, rights: int = ANY
+    ) -> None:
         name = user.decode(errors="replace")
-        of_command = f"User {name} has no permissions to run the '{command}' command"
-        super().__init__(
-            of_command if key is None else "No permissions to access a key", code="NOPERM"
-        )
+        if key is None:
+            self.reason = "command"
+            text = f"User {name} has no permissions to run the '{command}' command"
+        else:
+            self.reason = "channel" if rights >= CHANNEL_NAME else "key"
+            text = f"No permissions to access a {self.reason}"
+        super().__init__(text, code="NOPERM")
         self.command = command
         self.key = key
 
@@ -83,12 +89,19 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
         """Raises `DeniedError` unless this call is allowed. An entry passes its level."""
         name, categories = command.permission(arguments, level)
-        self.require(
-            name,
-            categories,
-            arguments[1] if len(arguments) > 1 else b"",
-            command.used_keys(arguments),
-        )
+        used = command.used_channels if command.channel_right else command.used_keys
+        self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", used(arguments))
+
+    def check_channels(
+        self, command: Definition, arguments: list[bytes], level: int | None
+    ) -> None:
+        """Does what `check` does, for a user that may run all commands on all keys."""
+        if command.channel_right:
+            self.check(command, arguments, level)
+
+    @property
+    def has_all_channels(self) -> bool:
+        return any(selector.channels is None for selector in self.selectors)
 
     def require(
         self, name: str, categories: Sequence[str], first_argument: bytes, keys: UsedKeys
@@ -105,7 +118,9 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
                         break
                 else:
                     return
-        raise DeniedError(self.name, name, None if furthest < 0 else keys[furthest][0])
+        if furthest < 0:
+            raise DeniedError(self.name, name)
+        raise DeniedError(self.name, name, *keys[furthest])
 
     def check_watched(self, key: bytes) -> None:
         """Raises `DeniedError` unless the user may learn whether a key exists or has changed."""
@@ -148,13 +163,25 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
     @cached_property
     def unrestricted(self) -> set[str]:
-        """The ids of the users that may do everything. Their commands need no check."""
+        """The ids of the users with all commands and all keys. Only channels need a check."""
         return {
             user_id
             for user_id, user in self.by_id.items()
             if any(
                 each.commands == EVERYTHING.commands and each.keys is None
                 for each in user.selectors
+            )
+        }
+
+    @cached_property
+    def limited_in_channels(self) -> set[str]:
+        """The ids in `unrestricted` that may not use all channels with all commands."""
+        return {
+            user_id
+            for user_id in self.unrestricted
+            if not any(
+                each.commands == EVERYTHING.commands and each.channels is None
+                for each in self.by_id[user_id].selectors
             )
         }
 

@@ -11,6 +11,7 @@ from quorate.kv.commands.inspection import INSPECTION
 from quorate.kv.commands.keys import KEYS
 from quorate.kv.commands.list_search import LIST_SEARCH
 from quorate.kv.commands.lists import LISTS
+from quorate.kv.commands.messages import MESSAGES
 from quorate.kv.commands.set_algebra import SET_ALGEBRA
 from quorate.kv.commands.sets import SETS
 from quorate.kv.commands.sort import SORTING
@@ -64,6 +65,7 @@ DATA_FAMILIES = (
     KEYS,
     EXPIRY,
     INSPECTION,
+    MESSAGES,
 )
 DATA_COMMANDS: dict[bytes, Command] = {
     name: command for family in DATA_FAMILIES for name, command in family.commands.items()

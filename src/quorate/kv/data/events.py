@@ -71,6 +71,24 @@ class MessagesDropped(Event, frozen=True):
     """Key-space events were not published, because that would have passed the ceiling on work."""
 
 
+class SubscribersCounted(Change, frozen=True):
+    """An entry or a snapshot has set or dropped rows of a node in the table of subscribers.
+
+    Attributes:
+        node: the id of that node.
+        since: `NodeRows.since` afterwards; 0 if it has no rows.
+        has_dropped: whether it had rows, and all of them were dropped.
+        token: that of the node's `CountSubscribers`; empty for any other cause.
+        refused: the topics whose rows did not grow, because the table is full.
+    """
+
+    node: int
+    since: int
+    has_dropped: bool = False
+    token: bytes = b""
+    refused: frozenset[bytes] = frozenset()
+
+
 class SettingsChanged(Change, frozen=True):
     """Carries the cluster's settings after a change of any of them."""
 

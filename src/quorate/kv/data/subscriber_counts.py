@@ -15,18 +15,20 @@ CHANNEL: Final = b"c"
 PATTERN: Final = b"p"
 SHARD_CHANNEL: Final = b"s"
 
-_ROW_BYTES: Final = 150
-_PATTERN_ROW_BYTES: Final = 500
-"""The computed memory of a row, without its name. Level 7 fixes both."""
+_ROW_BYTES: Final = 400
+_PATTERN_ROW_BYTES: Final = 800
+_SUBSCRIPTION_BYTES: Final = 100
+"""Computed memory, without names and with what the row's own node keeps. Level 7 fixes it."""
 
 _find_wildcard: Final = re.compile(rb"[*?[\\]").search
 
 
-def row_bytes(topic: bytes) -> int:
-    """Returns the computed memory of a row."""
-    if topic.startswith(PATTERN):
-        return _PATTERN_ROW_BYTES + 3 * len(topic)
-    return _ROW_BYTES + len(topic)
+def row_bytes(topic: bytes, count: int) -> int:
+    """Returns the computed memory of a row with this many subscribers."""
+    if not count:
+        return 0
+    fixed = _PATTERN_ROW_BYTES if topic.startswith(PATTERN) else _ROW_BYTES
+    return fixed + 2 * len(topic) + _SUBSCRIPTION_BYTES * count
 
 
 def _literal_prefix(pattern: bytes) -> bytes:
@@ -124,10 +126,9 @@ class SubscriberCounts:
         return found
 
     def _account(self, topic: bytes, old: int, new: int) -> None:
-        if not (old and new):
-            size = row_bytes(topic) if new else -row_bytes(topic)
-            self.size += size
-            self._ledger.size += size
+        growth = row_bytes(topic, new) - row_bytes(topic, old)
+        self.size += growth
+        self._ledger.size += growth
         before = self.totals.get(topic, 0)
         total = before + new - old
         if total:

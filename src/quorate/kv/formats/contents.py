@@ -34,7 +34,7 @@ class KeyspaceHash:
     def add(self, section: bytes) -> Iterator[None]:
         """Hashes the next section, a part with each step of the iterator."""
         contents = decode_section(section)
-        # Settings, users or a script. Each section of keys repeats the limit and the time.
+        # Whatever is not a key. Each section of keys repeats the limit and the time.
         others = _encode(msgspec.structs.replace(contents, database=0, items=[], changes=None))
         if others != self._last_others:
             self._others.update(others)

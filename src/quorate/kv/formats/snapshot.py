@@ -23,6 +23,7 @@ from quorate.kv.data.sorted_value import SortedSet
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
 from quorate.kv.errors import MalformedError
+from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
 from quorate.kv.long_strings import frozen
 
 SECTION_BYTES = 64 * 1024
@@ -61,6 +62,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         max_memory: in a section of its own, if there is a limit.
         script: a script or a library, each in a section of its own.
         settings: the other settings, in a section of their own, if they differ from the defaults.
+        subscribers: a part of the table of subscribers, in a section of its own.
         marks: a part of the marks, each in a section of its own behind the settings.
     """
 
@@ -73,6 +75,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     max_memory: int = 0
     script: SavedScript | Library | None = None
     settings: ClusterSettings | None = None
+    subscribers: SavedRows | None = None
     marks: MarksPart | None = None
 
 
@@ -99,6 +102,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
     settings = _changed_settings(keyspace)
     marks = keyspace.marks.saved()
     scripts = keyspace.scripts.saved()
+    subscribers = saved_rows(keyspace)
 
     def sections() -> Iterator[bytes]:
         if users.index:
@@ -111,6 +115,8 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
             yield _encoder.encode(Section(*head, 0, [], marks=part))
         for script in scripts:
             yield _encoder.encode((*head, 0, [], None, None, 0, script))
+        for rows in subscribers:
+            yield _encoder.encode(Section(*head, 0, [], subscribers=rows))
         for database, walk, changes in walks:
             items: list[object] = []
             size = 0
@@ -205,6 +211,8 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             raise MalformedError(f"not a part of the marks: {error}") from error
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
+    if contents.subscribers is not None:
+        restore_rows(contents.subscribers, keyspace)
     if contents.changes is not None:
         database.changes = contents.changes
     return contents.users
@@ -234,6 +242,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(part))
     for script in keyspace.scripts.saved():
         checksum.update(_encoder.encode(script))
+    for rows in saved_rows(keyspace):
+        checksum.update(_encoder.encode(rows))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))

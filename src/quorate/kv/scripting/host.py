@@ -55,6 +55,9 @@ _FORBIDDEN: Final = frozenset(
 The script can store that error, so a further name needs a new level. That is why the list does not
 follow from the flag `noscript`: a new node command must not change what an entry does.
 """
+_FORBIDDEN_WITH_MESSAGES: Final = _FORBIDDEN | frozenset(
+    b"PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE".split()
+)
 _CALLABLE: Final = {
     name: command
     for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
@@ -164,7 +167,7 @@ class ScriptHost:
         """Whether the user has the permissions for a call; None if there is no such command."""
         command = self._find(arguments)
         if command is None:
-            return False if arguments[0] in _FORBIDDEN else None
+            return False if self._is_forbidden(arguments[0]) else None
         try:
             self._check_permission(command, arguments)
         except CommandError:
@@ -181,6 +184,10 @@ class ScriptHost:
         command = _CALLABLE.get(arguments[0])
         return command if command is not None and command.level <= self._context.level else None
 
+    def _is_forbidden(self, name: bytes) -> bool:
+        has_messages = self._context.level >= Since.MESSAGES
+        return name in (_FORBIDDEN_WITH_MESSAGES if has_messages else _FORBIDDEN)
+
     def _check_permission(self, command: Command, arguments: list[bytes]) -> None:
         check = self._context.check_permission
         if check is not None:
@@ -194,7 +201,7 @@ class ScriptHost:
         """Returns the command of a call, after Redis's checks in Redis's order."""
         command = self._find(arguments)
         if command is None:
-            if arguments[0] in _FORBIDDEN:
+            if self._is_forbidden(arguments[0]):
                 raise CommandError("This Redis command is not allowed from script")
             raise CommandError("Unknown Redis command called from script")
         try:

@@ -10,6 +10,14 @@ WRITE: Final = 2
 READ_ALL: Final = 4
 """The right to read every key, for a pattern from which a command makes the names of keys."""
 
+CHANNEL_NAME: Final = 8
+CHANNEL_PATTERN: Final = 16
+"""These two take the place of rights on a key if the name is that of a channel or a pattern."""
+MAX_CHANNEL_BYTES: Final = 128 * 1024
+"""The longest channel that has subscribers or fits a rule. It holds any key-space event's key."""
+
+CHANNEL_RIGHTS = {"channel": CHANNEL_NAME, "shardchannel": CHANNEL_NAME, "pattern": CHANNEL_PATTERN}
+"""By the name of the first argument in the syntax of a command of the group `pubsub`."""
 RIGHTS = {"-": ANY, "r": READ, "w": WRITE, "rw": READ | WRITE}
 
 UsedKeys = list[tuple[bytes, int]]

@@ -23,7 +23,7 @@ from zlib import crc32
 
 from quorate.kv.data.events import WorkMeasured
 from quorate.kv.errors import CommandError
-from quorate.kv.table.access import RIGHTS, FindKeys, UsedKeys, categories_of
+from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.demand import FindDemand
 from quorate.kv.table.subcommands import Subcommands
@@ -82,6 +82,7 @@ class Definition:
         traits: how a node treats it; see `node.traits`. A command on the data has none.
         is_write: whether it is a command on the data that goes through the log.
         is_scripting: whether it runs or keeps scripts.
+        channel_right: what a user needs for its channels; 0 if it has none.
         may_take_long: whether it is slow, or its time and its reply grow with a collection.
     """
 
@@ -108,6 +109,9 @@ class Definition:
         self.is_write = False
         self.is_scripting = group == "scripting"
         self.may_take_long = False
+        self.channel_right = (
+            CHANNEL_RIGHTS.get(syntax.text.split()[1], 0) if group == "pubsub" else 0
+        )
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
@@ -144,6 +148,11 @@ class Definition:
             if subcommand is not None:
                 return self.traits + subcommand.traits
         return self.traits
+
+    def used_channels(self, arguments: list[bytes]) -> UsedKeys:
+        """Returns the channels or patterns of a call that has a `channel_right`, each with it."""
+        names = arguments[1:] if self.syntax.arity < 0 else arguments[1:2]
+        return [(name, self.channel_right) for part in in_parts(names) for name in part]
 
     def used_keys(self, arguments: list[bytes]) -> UsedKeys:
         """Returns the keys of a call, each with the rights that it needs."""

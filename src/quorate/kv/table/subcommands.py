@@ -165,13 +165,17 @@ class Subcommands(Generic[ResultT]):
 
     def execute(self, context: _HasLevel, arguments: Sequence[bytes]) -> ResultT | Reply:
         """Runs the subcommand that the first argument names."""
+        return self.resolve(arguments, context.level)(context, *arguments[1:])
+
+    def resolve(self, arguments: Sequence[bytes], level: int) -> Callable[..., ResultT | Reply]:
+        """Returns the function of a call, or raises `CommandError` if it fits no subcommand."""
         forms = self._runs.get(arguments[0].upper() if arguments else None)
-        if forms is None or forms[0][0].level > context.level:
+        if forms is None or forms[0][0].level > level:
             raise self.unknown(arguments[0])
         for form, run in forms:
             if form.takes(len(arguments)):
-                return run(context, *arguments[1:])
-        is_unknown = form.was_unknown and context.level < Since.CORRECTED_REPLIES
+                return run
+        is_unknown = form.was_unknown and level < Since.CORRECTED_REPLIES
         raise self.refusal(UNKNOWN if is_unknown else form.wrong_length, arguments[0])
 
     def refusal(self, text: str, given: bytes) -> CommandError:

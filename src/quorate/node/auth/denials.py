@@ -38,7 +38,7 @@ class Denials:
     def add(
         self, connection: Connection, now: int, *, reason: str, subject: bytes, user: bytes
     ) -> None:
-        """Records a denial of `subject`, a command or key. `reason` is auth, command or key."""
+        """Records a denial of `subject`, for the `reason` auth, command, key or channel."""
         self._counts[reason] += 1
         context = "toplevel" if connection.state.transactions.queue is None else "multi"
         kind = (reason, context, subject[:_SHOWN_BYTES], user[:_SHOWN_BYTES])

@@ -93,7 +93,8 @@ def dryrun(context: NodeContext, name: bytes, given: bytes, *arguments: bytes) -
     except DeniedError as denial:
         if denial.key is None:
             return denial.text
-        return b"User %b has no permissions to access the '%b' key" % (name, denial.key)
+        text = b"User %b has no permissions to access the '%b' %b"
+        return text % (name, denial.key, denial.reason.encode())
     return OK
 
 

@@ -18,10 +18,12 @@ from quorate.node.commands.sentinel import SENTINELS
 from quorate.node.commands.server import SERVER
 from quorate.node.commands.sessions import SESSIONS
 from quorate.node.commands.stateless_transactions import STATELESS_TRANSACTIONS
+from quorate.node.commands.subscriptions import SUBSCRIPTIONS
 from quorate.node.commands.transactions import TRANSACTIONS
 from quorate.node.parsing.table import CommandTable
 
 NODE_FAMILIES = (
+    SUBSCRIPTIONS,
     TRANSACTIONS,
     CONNECTION,
     LOGIN,

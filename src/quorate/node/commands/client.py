@@ -73,10 +73,8 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
                 tests.append(partial(_has_id, _id(value)))
             case b"ADDR" | b"LADDR" as side:
                 tests.append(partial(_has_address, int(side == b"LADDR"), value))
-            case b"TYPE" if _type(value) == b"normal":
-                pass
             case b"TYPE":
-                return 0
+                tests.append(partial(_has_type, _type(value)))
             case b"USER" if value in context.node.logins.known.users.by_name:
                 tests.append(partial(_has_user, value))
             case b"USER":
@@ -102,7 +100,7 @@ def list_(context: NodeContext, *options: bytes) -> Reply:
         case []:
             listed = connections.values()
         case [option, type_] if option.upper() == b"TYPE":
-            listed = connections.values() if _type(type_) == b"normal" else ()
+            listed = filter(partial(_has_type, _type(type_)), connections.values())
         case [option, *ids] if ids and option.upper() == b"ID":
             numbers = dict.fromkeys(map(_id, ids))
             listed = [connections[number] for number in numbers if number in connections]
@@ -217,6 +215,10 @@ def _kill(context: NodeContext, matches: Callable[[Connection], bool]) -> int:
 
 def _has_user(name: bytes, connection: Connection) -> bool:
     return connection.state.user_name == name
+
+
+def _has_type(name: bytes, connection: Connection) -> bool:
+    return name == (b"pubsub" if connection.state.is_subscribed else b"normal")
 
 
 def _has_id(number: int, connection: Connection) -> bool:

@@ -5,8 +5,9 @@ from typing import Final
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.node.commands.context import NodeContext
+from quorate.node.commands.subscriptions import ping_as_subscriber
 from quorate.node.connections.state import ConnectionState
-from quorate.node.parsing.definition import NodeFamily
+from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
@@ -16,11 +17,18 @@ CONNECTION = NodeFamily("connection", "The connection")
 _PONG: Final = SimpleString("PONG")
 
 
-@CONNECTION.command("PING [message]", "fast", "Answers PONG, or its argument.")
-def ping(_: NodeContext, *message: bytes) -> Reply:
+@CONNECTION.command(
+    "PING [message]", "fast", "Answers PONG, or its argument.", Trait.WHILE_SUBSCRIBED
+)
+def ping(context: NodeContext, *message: bytes) -> CommandResult:
     if len(message) > 1:
         raise CommandError("wrong number of arguments for 'ping' command")
-    return message[0] if message else _PONG
+    reply: Reply = message[0] if message else _PONG
+    if not context.state.is_subscribed or context.is_queued:
+        return reply
+    if context.state.protocol == 2:
+        reply = [b"pong", message[0] if message else b""]
+    return ping_as_subscriber(context, reply)
 
 
 @CONNECTION.command("ECHO message", "fast", "Answers its argument.")
@@ -41,18 +49,29 @@ def select(context: NodeContext, index: bytes) -> Reply:
 
 
 @CONNECTION.command(
-    "RESET", "noscript loading stale fast no_auth", "Ends what was set before.", Trait.NOT_QUEUED
+    "RESET",
+    "noscript loading stale fast no_auth",
+    "Ends what was set before.",
+    Trait.NOT_QUEUED,
+    Trait.WHILE_SUBSCRIBED,
 )
 def reset(context: NodeContext) -> Reply:
     context.node.meter.monitors.remove(context.connection)
     context.gateway.trackers.stop(context.connection)
     old, new = context.state, ConnectionState()
     new.library, new.library_version = old.library, old.library_version
+    context.gateway.broker.forget(context.connection)
     context.connection.state = new
     return SimpleString("RESET")
 
 
-@CONNECTION.command("QUIT", "fast noscript no_auth", "Ends the connection.", Trait.NOT_QUEUED)
+@CONNECTION.command(
+    "QUIT",
+    "fast noscript no_auth",
+    "Ends the connection.",
+    Trait.NOT_QUEUED,
+    Trait.WHILE_SUBSCRIBED,
+)
 def quit_(context: NodeContext) -> Reply:
     context.close()
     return OK

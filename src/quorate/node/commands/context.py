@@ -18,6 +18,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
+from quorate.node.messages.broker import Broker
 from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView, Overview
@@ -94,6 +95,7 @@ class GatewayParts:
         connections: dict[int, Connection],
         *,
         blocked: BlockedClients,
+        broker: Broker,
         trackers: Trackers,
     ) -> None:
         self.parser = parser
@@ -102,6 +104,7 @@ class GatewayParts:
         self.blocked = blocked
         self.slow_writes = slow_writes
         self.memory = memory
+        self.broker = broker
         self.connections = connections
         self.trackers = trackers
         self.long_requests: dict[int, RequestJob] = {}

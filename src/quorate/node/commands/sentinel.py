@@ -9,6 +9,7 @@ the leader, or no master, after which the client asks the next sentinel.
 from quorate.kv.errors import CommandError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
+from quorate.node.messages.master_switch import SERVICE
 from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import NodeFamily
 from quorate.protocol.addresses import parse_address
@@ -16,9 +17,6 @@ from quorate.protocol.replies import NULL_ARRAY, Reply
 
 SENTINELS = NodeFamily("server", "Sentinel")
 _SENTINEL = Subcommands[Reply]("SENTINEL", None)
-
-SERVICE = b"mymaster"
-"""The name that Redis's documentation and most configurations use."""
 
 
 @SENTINELS.command(

@@ -355,6 +355,11 @@ class Connection:
         return None
 
     @property
+    def awaits_confirmation(self) -> bool:
+        """Whether a subscriber's last request waits for its answer, which has no slot."""
+        return self.wait is not None and self.wait.reason is WaitReason.SUBSCRIPTION
+
+    @property
     def has_replies_under_way(self) -> bool:
         """Whether a reply exists, or may be computed, and the socket has not taken all of it."""
         if self._output or not self.is_writable:
@@ -588,6 +593,11 @@ class Connection:
         else:
             slots.insert(place, ReplySlot(self, Push, 0, 0, 0))
             self._memory.pushes.schedule(self.id)
+
+    @property
+    def push_bytes(self) -> int:
+        """The memory of the pushes that wait."""
+        return self._memory.pushes.size_of(self.id)
 
     @property
     def can_push(self) -> bool:

@@ -1,5 +1,6 @@
 """How a connection is named, and described in `CLIENT LIST` and `ACL LOG`."""
 
+from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import CommandError
 from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path
@@ -11,7 +12,8 @@ def describe_client(client: Connection, now: int) -> str:
     """Returns the line of `CLIENT LIST`."""
     state, transactions = client.state, client.state.transactions
     input_bytes = client.parser.kept_bytes + client.pending_bytes + transactions.kept_bytes
-    output_bytes = client.output_bytes + client.unsent_bytes
+    output_bytes = client.output_bytes + client.unsent_bytes + client.push_bytes
+    subscriptions = state.subscriptions or {}
     fields: dict[str, int | str] = {
         "id": client.id,
         "addr": client.addresses[0],
@@ -22,9 +24,9 @@ def describe_client(client: Connection, now: int) -> str:
         "idle": (now - client.active_at) // 1_000_000,
         "flags": _flags(client),
         "db": state.database or 0,
-        "sub": 0,
-        "psub": 0,
-        "ssub": 0,
+        "sub": subscriptions.get(CHANNEL, 0),
+        "psub": subscriptions.get(PATTERN, 0),
+        "ssub": subscriptions.get(SHARD_CHANNEL, 0),
         "multi": -1 if transactions.queue is None else transactions.length,
         "watch": len(transactions.watched),
         "qbuf": client.parser.kept_bytes,
@@ -53,6 +55,7 @@ def _flags(client: Connection) -> str:
     state, tracker = client.state, client.state.tracker
     flags = {
         "O": state.is_monitor,
+        "P": state.is_subscribed,
         "x": state.transactions.queue is not None,
         "b": client.is_blocked,
         "t": tracker is not None,

@@ -151,7 +151,8 @@ class TransactionState:
         """Notes that a command was not admitted; returns the error to answer."""
         if Trait.COMMITS in command.traits:
             self.end()
-            return CommandError(f"Transaction discarded because of: {error}", code="EXECABORT")
+            reason = error.text if error.code == "ERR" else str(error)
+            return CommandError(f"Transaction discarded because of: {reason}", code="EXECABORT")
         if self.queue is not None:
             self.abort()
         elif Trait.WATCHES in command.traits and error.code != "NOAUTH":

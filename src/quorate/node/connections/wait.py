@@ -28,11 +28,20 @@ class WaitReason(Enum):
     """The reply to the last request, on which later requests depend."""
     ELEMENT = auto()
     """An element for a blocking command (`node.blocking`)."""
+    EARLIER_REPLIES = auto()
+    """The replies to all earlier requests, which have to take effect first."""
+    SUBSCRIPTION = auto()
+    """The confirmations of subscriptions, or the answer to a subscriber's `PING`."""
     PENALTY = auto()
     """The end of the pause for a client that has caused too many errors."""
 
 
-_AFTER_REQUEST: Final = (WaitReason.REPLY, WaitReason.ELEMENT, WaitReason.PENALTY)
+_AFTER_REQUEST: Final = (
+    WaitReason.REPLY,
+    WaitReason.ELEMENT,
+    WaitReason.SUBSCRIPTION,
+    WaitReason.PENALTY,
+)
 
 
 class Wait:

@@ -64,8 +64,14 @@ class WaitList:
     def end_if_answered(self, connection: Connection, now: int) -> None:
         """Ends the wait for a reply that has arrived. The caller serves the connection."""
         wait = connection.wait
-        slot = None if wait is None else self._slots.get(wait.number)
-        if slot is not None and slot.reply is not None:
+        if wait is None:
+            return
+        if wait.reason is WaitReason.EARLIER_REPLIES:
+            is_answered = not connection.has_unanswered
+        else:
+            slot = self._slots.get(wait.number)
+            is_answered = slot is not None and slot.reply is not None
+        if is_answered:
             self.end(connection, now)
 
     def end(self, connection: Connection, now: int) -> None:

@@ -13,6 +13,7 @@ from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEve
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.monitors import Monitors
 from quorate.node.monitoring.slow_log import SlowLog
+from quorate.node.monitoring.subscriptions import SubscriptionFigures
 from quorate.node.monitoring.traffic import Traffic
 from quorate.node.refusals import Refusals
 from quorate.node.traits import Trait
@@ -28,6 +29,7 @@ class Meter:
         slow_log: the commands that `SLOWLOG` shows.
         events: the events that `LATENCY` shows.
         monitors: the clients that have sent `MONITOR`.
+        subscriptions: describes the clients that have subscribed.
         disk: the writes to the log.
         keys: hits, misses and expired keys, which the state machine counts.
         client_traffic: the commands and bytes of clients.
@@ -42,6 +44,7 @@ class Meter:
         self.slow_log = SlowLog()
         self.events = LatencyEvents()
         self.monitors = Monitors()
+        self.subscriptions = SubscriptionFigures()
         self.disk = DiskMeter()
         self.leader_changes = 0
         self.keys = KeyCounts()

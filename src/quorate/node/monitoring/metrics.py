@@ -1,5 +1,6 @@
 """`QUORATE.METRICS`: each metric, and its field in `INFO` if it has one."""
 
+from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
 from quorate.node.monitoring.overview import NodeView
@@ -140,6 +141,40 @@ METRICS = (
         info="stats.evicted_clients",
     ),
     Metric(
+        "quorate_subscribers",
+        "Clients of this node that have a subscription.",
+        lambda node: node.meter.subscriptions.clients,
+        info="clients.pubsub_clients",
+    ),
+    Metric(
+        "quorate_subscribed_channels",
+        "Channels that have a subscriber on this node.",
+        lambda node: node.meter.subscriptions.topics[CHANNEL],
+        info="stats.pubsub_channels",
+    ),
+    Metric(
+        "quorate_subscribed_patterns",
+        "Patterns that have a subscriber on this node.",
+        lambda node: node.meter.subscriptions.topics[PATTERN],
+        info="stats.pubsub_patterns",
+    ),
+    Metric(
+        "quorate_subscribed_shard_channels",
+        "Shard channels that have a subscriber on this node.",
+        lambda node: node.meter.subscriptions.topics[SHARD_CHANNEL],
+        info="stats.pubsubshard_channels",
+    ),
+    Metric(
+        "quorate_delivered_messages_total",
+        "Messages that were queued for subscribers of this node, counted once for each.",
+        lambda node: node.meter.subscriptions.messages,
+    ),
+    Metric(
+        "quorate_closed_subscribers_total",
+        "Subscribers that this node disconnected because they might have missed messages.",
+        lambda node: node.meter.subscriptions.closed,
+    ),
+    Metric(
         "quorate_push_overflows_total",
         "Clients that were disconnected because they were too far behind in reading messages.",
         lambda node: node.statistics.push_overflows,
@@ -177,8 +212,10 @@ METRICS = (
     ),
     Metric(
         "quorate_access_denied_total{reason}",
-        "Refused logins (auth), commands (command) and keys (key).",
-        lambda node: {(why,): node.statistics.denials[why] for why in ("auth", "command", "key")},
+        "Refused logins (auth), commands (command), keys (key) and channels (channel).",
+        lambda node: {
+            (why,): node.statistics.denials[why] for why in ("auth", "command", "key", "channel")
+        },
     ),
     Metric(
         "quorate_client_received_bytes_total",

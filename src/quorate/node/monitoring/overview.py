@@ -153,7 +153,7 @@ class Overview:
         self._replica = replica
         self._raft = replica.raft
         self._index_at_start = replica.raft.last_index
-        self._election_timeout_us = election_timeout_us
+        self.election_timeout_us = election_timeout_us
         self._links = LinkStates()
 
     def include(self, server: ServerFacts) -> None:
@@ -306,7 +306,7 @@ class Overview:
             former_archive="" if server is None else server.former_archive(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
-            election_timeout_ms=self._election_timeout_us // 1000,
+            election_timeout_ms=self.election_timeout_us // 1000,
             memory_bytes=info.memory_bytes,
             data_bytes=figures.data_bytes,
             max_memory=figures.settings.max_memory,

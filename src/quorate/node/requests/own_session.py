@@ -54,6 +54,9 @@ class OwnSession:
         started_s: when the process started, in seconds. After a directory was restored from a
             backup, a boot may repeat; its session must not be taken for the earlier one, or a new
             write would get the reply to an old one.
+
+    Attributes:
+        process: tells this process of the node from all others.
     """
 
     def __init__(
@@ -71,6 +74,7 @@ class OwnSession:
         self._incarnation = boot * _INCARNATIONS_PER_BOOT + started_s % (
             _INCARNATIONS_PER_BOOT // 2
         )
+        self.process = f"{self._owner}/{self._incarnation}".encode()
         self._limits = limits
         self._session: int | None = None
         self._opening = False

@@ -1,0 +1,104 @@
+"""`SUBSCRIBE` and its relatives, and what a subscribed connection may send.
+
+These commands have no replies. `node.messages` pushes their confirmations once this node has
+applied the new counts, and the connection waits until then.
+"""
+
+from typing import Final
+
+from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.errors import CommandError
+from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
+from quorate.kv.table.access import MAX_CHANNEL_BYTES
+from quorate.node.commands.context import NodeContext
+from quorate.node.connections.request_sizes import MANY_ARGUMENTS, longest_argument
+from quorate.node.connections.requests import Immediate
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.parsing.definition import CommandResult, NodeFamily
+from quorate.node.parsing.parser import Arguments
+from quorate.node.traits import Trait
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
+
+SUBSCRIPTIONS = NodeFamily(
+    "pubsub",
+    "Subscriptions",
+    Trait.WHILE_SUBSCRIBED,
+    Trait.NOT_IN_TRANSACTION,
+    Trait.SHOWN_IF_VALID,
+)
+
+_NO_REPLY: Final = Immediate(b"")
+
+
+def _define(syntax: str, summary: str, kind: bytes, *, joins: bool) -> None:
+    @SUBSCRIPTIONS.command(
+        syntax, "pubsub noscript loading stale", summary, level=Since.MESSAGES, is_raw=True
+    )
+    def run(context: NodeContext) -> CommandResult:
+        return _change(context, kind, joins=joins)
+
+
+_define("SUBSCRIBE channel [channel ...]", "Subscribes to channels.", CHANNEL, joins=True)
+_define(
+    "PSUBSCRIBE pattern [pattern ...]",
+    "Subscribes to the channels that match patterns.",
+    PATTERN,
+    joins=True,
+)
+_define(
+    "SSUBSCRIBE shardchannel [shardchannel ...]",
+    "Subscribes to shard channels, which `SPUBLISH` reaches.",
+    SHARD_CHANNEL,
+    joins=True,
+)
+_define("UNSUBSCRIBE [channel [channel ...]]", "Leaves channels, or all.", CHANNEL, joins=False)
+_define("PUNSUBSCRIBE [pattern [pattern ...]]", "Leaves patterns, or all.", PATTERN, joins=False)
+_define(
+    "SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
+    "Leaves shard channels, or all.",
+    SHARD_CHANNEL,
+    joins=False,
+)
+
+
+def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
+    connection, broker = context.connection, context.gateway.broker
+    names = context.arguments[1:]
+    limit = MAX_PATTERN_BYTES if kind == PATTERN else MAX_CHANNEL_BYTES
+    if joins and longest_argument(names) > limit:
+        what = "pattern" if kind == PATTERN else "channel"
+        raise CommandError(f"{what} exceeds maximum allowed size ({limit} bytes)")
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    broker.request(connection, kind, names, joins=joins)
+    if not (connection.unread and _may_share_wait(context, connection.unread[0])):
+        broker.wait(connection, context.now)
+    return _NO_REPLY
+
+
+def _may_share_wait(context: NodeContext, following: Arguments) -> bool:
+    """Whether the next request is a subscription command that will be accepted at once.
+
+    Then a pipeline of them takes one round through the log. An error would overtake the earlier
+    confirmations, and a command without names depends on their effect.
+    """
+    if not 1 < len(following) <= MANY_ARGUMENTS or len(context.arguments) > MANY_ARGUMENTS:
+        return False
+    command = SUBSCRIPTIONS.commands.get(following[0].upper())
+    return (
+        command is not None
+        and not context.connection.is_full
+        and longest_argument(following) <= MAX_PATTERN_BYTES
+        and context.gateway.authorizer.admits_at_once(context.connection, command, following)
+    )
+
+
+def ping_as_subscriber(context: NodeContext, reply: Reply) -> CommandResult:
+    """Answers a `PING` behind all messages that were published before it, on any node."""
+    connection = context.connection
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    encoded = b"" if context.state.muted_requests else context.encode(reply)
+    context.gateway.broker.ping(connection, encoded, context.now)
+    return _NO_REPLY

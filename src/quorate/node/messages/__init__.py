@@ -1,0 +1,1 @@
+"""Publish and subscribe on one node: its subscribers, their counts in the log, and delivery."""

@@ -1,0 +1,275 @@
+"""The subscribers of one node, as commands, the gateway and the state machine's events see them.
+
+Its one promise: between its confirmation and its end, a subscription gets every message, in the
+order of the log. Wherever the node cannot keep that, it closes the connection, so that the client
+subscribes again and knows that it may have missed something.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from quorate.kv.data.events import Published, SubscribersCounted
+from quorate.kv.query import Query
+from quorate.node.auth.known_users import KnownUsers
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.pushes import Pushes
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.wait_list import WaitList
+from quorate.node.limits import NodeLimits
+from quorate.node.messages.absent_nodes import AbsentNodes
+from quorate.node.messages.delivery import Delivery
+from quorate.node.messages.master_switch import SWITCH_TOPIC, master_switch
+from quorate.node.messages.own_rows import OwnRows
+from quorate.node.messages.subscriber import (
+    Subscriber,
+    SubscriptionChange,
+    final_changes,
+    requested_changes,
+)
+from quorate.node.monitoring.log_lines import describe_client
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
+from quorate.node.ready import GatewayReady
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.results import READ_UNAVAILABLE
+from quorate.protocol.replies import Reply
+from quorate.replica.replica import Replica
+from quorate.wire.resp_reply import encode_error
+
+NOT_CONFIRMED: Final = encode_error(
+    "NOTEXECUTED", "this node cannot confirm a change of subscriptions now: connect again"
+)
+TABLE_FULL: Final = encode_error(
+    "ERR",
+    "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
+)
+
+
+class Broker:
+    """Publish and subscribe on one node.
+
+    Args:
+        process: tells this process from all others of the node.
+        pending: makes the reads of `PING`, and the writes of the counts.
+
+    Attributes:
+        is_used: whether `advance` may have work. It never becomes false again; read-only.
+        barriers: the subscribers that have sent `PING`, with their replies, by the ticket of the
+            read; read-only.
+    """
+
+    def __init__(
+        self,
+        replica: Replica[Query, Reply],
+        overview: Overview,
+        meter: Meter,
+        users: KnownUsers,
+        limits: NodeLimits,
+        *,
+        process: bytes,
+        pending: PendingRequests,
+        waits: WaitList,
+        pushes: Pushes,
+    ) -> None:
+        self.is_used = False
+        self.barriers: dict[int, tuple[Subscriber, bytes]] = {}
+        self._audit: list[str] = []
+        self._replica = replica
+        self._overview = overview
+        self._meter = meter
+        self._users = users
+        self._limits = limits
+        self._pending = pending
+        self._waits = waits
+        self._pushes = pushes
+        self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
+        self._delivery = Delivery(meter.subscriptions)
+        self._absent = AbsentNodes(replica.raft, pending.node_writes, overview.election_timeout_us)
+        self._rows = OwnRows(
+            replica.raft.me,
+            process,
+            pending.node_writes,
+            self._delivery,
+            on_change=self._changed,
+            on_loss=partial(self.close_all, "the cluster no longer counts them"),
+        )
+        self._reviewed_users = users.users
+        self._cannot_serve = False
+        self._progress_at = -limits.command_timeout_us
+
+    # ------------------------------------------------------------------ commands
+
+    def request(
+        self, connection: Connection, kind: bytes, names: Sequence[bytes], *, joins: bool
+    ) -> None:
+        """Queues a subscription command. Without names, it leaves all topics of the kind."""
+        subscriber = self._subscribers.get(connection.id)
+        if subscriber is None:
+            subscriber = self._subscribers[connection.id] = Subscriber(connection)
+        self.is_used = True
+        confirmed: Sequence[bytes | None] = names or subscriber.names(kind) or [None]
+        subscriber.unconfirmed += len(confirmed)
+        self._rows.add(requested_changes(subscriber, kind, confirmed, joins=joins))
+
+    def wait(self, connection: Connection, now: int) -> None:
+        """Lets a connection wait until its requests are confirmed, or closes it with an error."""
+        subscriber = self._subscribers[connection.id]
+        if self._cannot_serve:
+            self._close(subscriber, now, NOT_CONFIRMED)
+        else:
+            self._begin_wait(subscriber, NOT_CONFIRMED, now)
+
+    def ping(self, connection: Connection, reply: bytes, now: int) -> None:
+        """Answers the `PING` of a subscriber behind all messages that were published before it."""
+        subscriber = self._subscribers[connection.id]
+        subscriber.unconfirmed += 1
+        self.barriers[self._pending.request_read_index()] = subscriber, reply
+        self._begin_wait(subscriber, READ_UNAVAILABLE, now)
+
+    def barrier_reached(self, ticket: int) -> None:
+        """Handles the read of a `PING`. The events of the entries before it have arrived."""
+        self._delivery.add_action(partial(self._pong, *self.barriers.pop(ticket)))
+
+    def forget(self, connection: Connection) -> None:
+        """Ends the subscriptions of a connection at once. The counts follow."""
+        subscriber = self._subscribers.pop(connection.id, None)
+        if subscriber is not None:
+            subscriber.has_ended = True
+            self._rows.add(final_changes(subscriber))
+
+    def _begin_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
+        deadline = now + self._limits.command_timeout_us
+        wait = Wait(WaitReason.SUBSCRIPTION, deadline, partial(self._end_wait, subscriber, error))
+        self._waits.begin(subscriber.connection, wait)
+
+    def _end_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
+        """Closes a connection whose wait has timed out, unless the node is merely busy."""
+        if subscriber.has_ended or not subscriber.unconfirmed:
+            return
+        has_progress = now < self._progress_at + self._limits.command_timeout_us
+        if has_progress or self._delivery.has_actions or self._replica.is_working(now):
+            self._begin_wait(subscriber, error, now)
+        else:
+            self._close(subscriber, now, error)
+
+    def _changed(self, change: SubscriptionChange, is_refused: bool, now: int) -> None:  # noqa: FBT001
+        subscriber, self._progress_at = change.subscriber, now
+        if subscriber.has_ended:
+            return
+        if is_refused:
+            client = describe_client(subscriber.connection)
+            self._meter.refusals.add(["subscriptions"], command="subscribe", client=client, now=now)
+            self._close(subscriber, now, TABLE_FULL)
+        elif change.joins and not subscriber.may_join(change.topic, self._users.users):
+            self._close(subscriber, now)
+        else:
+            subscriber.confirm(change)
+            self._count_answer(subscriber, now)
+
+    def _pong(self, subscriber: Subscriber, reply: bytes, now: int) -> int:
+        if not subscriber.has_ended:
+            if reply:
+                subscriber.connection.push(reply)
+            self._count_answer(subscriber, now)
+        return 1
+
+    def _count_answer(self, subscriber: Subscriber, now: int) -> None:
+        subscriber.unconfirmed -= 1
+        if not subscriber.unconfirmed:
+            connection = subscriber.connection
+            self._end_own_wait(connection, now)
+            if connection.unread or connection.final_reply is not None:
+                connection.activate()
+
+    def _end_own_wait(self, connection: Connection, now: int) -> None:
+        if connection.awaits_confirmation:
+            self._waits.end(connection, now)
+
+    def _close(self, subscriber: Subscriber, now: int, error: bytes = b"") -> None:
+        """Ends a connection behind its pushes. A client may ignore an error, but not that."""
+        connection = subscriber.connection
+        self.forget(connection)
+        self._end_own_wait(connection, now)
+        if error:
+            connection.answer(error)
+        connection.unread.clear()
+        connection.closing = True
+        connection.activate()
+
+    # ------------------------------------------------------------------ events
+
+    def published(self, message: Published) -> None:
+        self._delivery.add_message(message)
+
+    def counted(self, event: SubscribersCounted, now: int) -> None:
+        self.is_used = True
+        if event.node == self._replica.raft.me:
+            self._rows.counted(event, now)
+            return
+        self._absent.counted(event)
+        if event.has_dropped and self._delivery.count(SWITCH_TOPIC):
+            message = master_switch(self._overview, event.node)
+            if message is not None:
+                self._delivery.add_message(message)
+
+    def machine_replaced(self, now: int) -> None:
+        """Closes the subscribers. The new machine's first events report the rows that it has."""
+        self.close_all("this node has skipped entries with a snapshot", now)
+        self._rows.are_stale = False
+        self._absent.clear()
+
+    def close_all(self, reason: str, now: int) -> None:
+        """Closes every connection that has a subscription, because it may miss messages."""
+        if self._delivery.subscribers:
+            closed = [each for each in self._subscribers.values() if each.topics]
+            for subscriber in closed:
+                self._close(subscriber, now)
+            if closed:
+                self._audit.append(f"closed the connections of {len(closed)} subscribers: {reason}")
+                self._meter.subscriptions.closed += len(closed)
+            self._rows.are_stale = True
+        self._rows.reset()
+
+    # ------------------------------------------------------------------ the gateway's turn
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `advance` has to be called again at once."""
+        return self._delivery.has_work or self._rows.has_work or bool(self._audit)
+
+    def advance(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
+        """Delivers some messages, and writes the counts."""
+        obstacle = self._obstacle(is_refusing=is_refusing)
+        if obstacle and not self._cannot_serve:
+            self._stop_serving(obstacle, now)
+        self._cannot_serve = bool(obstacle)
+        if self._users.users is not self._reviewed_users:
+            self._review_permissions(now)
+        if self._delivery.has_work and not self._pushes.has_overflowed:
+            self._delivery.advance(now)
+        if self._delivery.waiting_bytes > self._limits.node_push_bytes:
+            self.close_all("messages arrive faster than this node can distribute them", now)
+        self._rows.advance(now)
+        if self._absent.since and not obstacle:
+            self._absent.advance(now)
+        if self._audit:
+            ready.audit = (*ready.audit, *self._audit)
+            self._audit.clear()
+
+    def _obstacle(self, *, is_refusing: bool) -> str:
+        """Returns why the node cannot keep subscribers; empty if it can."""
+        if self._pending.is_leaving:
+            return "stopping"
+        return self._overview.serving.obstacle or ("not the leader" if is_refusing else "")
+
+    def _stop_serving(self, obstacle: str, now: int) -> None:
+        self.close_all(f"this node is {obstacle}", now)
+        for subscriber in [each for each in self._subscribers.values() if each.unconfirmed]:
+            self._close(subscriber, now, NOT_CONFIRMED)
+
+    def _review_permissions(self, now: int) -> None:
+        users = self._reviewed_users = self._users.users
+        for subscriber in [*self._subscribers.values()]:
+            if subscriber.topics and not subscriber.may_stay(users):
+                self._close(subscriber, now)
