@@ -42,6 +42,8 @@ class Delivery:
         self.subscribers: dict[bytes, dict[Subscriber, None]] = {}
         self.waiting_bytes = 0
         self._figures = figures
+        # Where subscribers have ended and not left yet: the others. They leave behind the backlog.
+        self._remaining: dict[bytes, dict[Subscriber, None]] = {}
         self._queue: deque[Published | Action] = deque()
         self._actions = 0
         self._distribution: Iterator[int] | None = None
@@ -63,11 +65,13 @@ class Delivery:
         self._figures.clients += not subscriber.topics
         self.subscribers[topic][subscriber] = None
         subscriber.add(topic)
+        self._remaining.pop(topic, None)
 
     def leave(self, subscriber: Subscriber, topic: bytes) -> None:
         if not self.has_joined(subscriber, topic):
             return
         subscriber.remove(topic)
+        self._remaining.pop(topic, None)
         del self.subscribers[topic][subscriber]
         self._figures.clients -= not subscriber.topics
         if not self.subscribers[topic]:
@@ -94,6 +98,7 @@ class Delivery:
     def clear(self) -> None:
         """Forgets all subscribers, messages and actions."""
         self.subscribers.clear()
+        self._remaining.clear()
         self._figures.clear()
         self._queue.clear()
         self.waiting_bytes = self._actions = 0
@@ -136,12 +141,15 @@ class Delivery:
         for topic in run[0].topics:
             encoded: dict[RespVersion, bytes] = {}
             cost = _MESSAGE_COST * len(run)
-            for subscriber in self.subscribers.get(topic, _NO_SUBSCRIBERS):
+            receivers = self._remaining.get(topic, self.subscribers.get(topic, _NO_SUBSCRIBERS))
+            has_any_ended = False
+            for subscriber in receivers:
                 if cost >= PUSHES_AT_A_TIME // 10:
                     yield cost
                     cost = 0
                 cost += 1
                 if subscriber.has_ended:
+                    has_any_ended = True
                     continue
                 connection = subscriber.connection
                 protocol = connection.state.protocol
@@ -151,6 +159,8 @@ class Delivery:
                     cost += len(push) // _ENCODED_BYTES_PER_PUSH
                 connection.push(push)
                 self._figures.messages += len(run)
+            if has_any_ended:
+                self._remaining[topic] = {each: None for each in receivers if not each.has_ended}
             yield cost
 
 
