@@ -88,7 +88,9 @@ async def measure(cluster: LocalCluster, subscribers: int, messages: int, burst:
     stalls = read_stalls(cluster, follower.id)
     blocked_ms = 1000 * max((stall.seconds for stall in stalls), default=0)
     is_stable = (await status_of(cluster, follower.id)).term == follower.term
-    print(f"event loop blocked for {blocked_ms:.0f} ms;", "no election" if is_stable else "elections")
+    print(
+        f"event loop blocked for {blocked_ms:.0f} ms;", "no election" if is_stable else "elections"
+    )
 
 
 async def main() -> None:

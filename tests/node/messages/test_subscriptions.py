@@ -28,6 +28,13 @@ def test_subscribers_of_all_nodes_get_one_order(cluster, call, subscribe):
     assert call(publishers[1], "PUBSUB", "NUMSUB", "news") == [[b"news", 2]]
 
 
+def test_shard_channels_are_apart_from_channels(cluster, call, subscribe):
+    client, publisher = subscribe(cluster.followers[0]), cluster.leader.connect()
+    assert call(client, "SSUBSCRIBE", "news") == [[b"ssubscribe", b"news", 1]]
+    assert call(publisher, "SPUBLISH", "news", "m") == [1]
+    assert client.take_replies() == [[b"smessage", b"news", b"m"]]
+
+
 def test_subscription_is_confirmed_only_when_its_own_node_has_applied_it(cluster, call):
     follower = cluster.followers[0]
     client = follower.connect()
