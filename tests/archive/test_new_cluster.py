@@ -8,7 +8,14 @@ from tests.archive.histories import history_of
 
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.replay import Replay
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.formats.entries import encode_request
+from quorate.kv.formats.subscriptions import CountSubscribers
+from quorate.kv.query import Query
 from quorate.raft.configuration import Member
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.records import LevelChange
+from quorate.replica.replicated_state import encode_level
 from quorate.storage.errors import IdentityError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
@@ -75,3 +82,21 @@ def test_after_a_loss_of_power_the_directory_is_whole_or_no_node_starts_on_it():
         if is_done:
             break
     assert operations > 10
+
+
+def test_it_has_no_subscribers():
+    old, disk = Replay(), MemoryDisk()
+    old.state.apply(
+        Entry(
+            index=1,
+            term=1,
+            time_ms=0,
+            kind=EntryKind.LEVEL,
+            data=encode_level(LevelChange(7, DATE_MS)),
+        )
+    )
+    old.machine.apply(encode_request(CountSubscribers(1, b"", replaces=True, counts={b"ca": 1})))
+    counting = Query(COMMANDS[b"PUBSUB"], [b"PUBSUB", b"NUMSUB", b"a"])
+    assert old.machine.query(counting) == [b"a", 1]
+    write(disk, old)
+    assert read(disk)[1].machine.query(counting) == [b"a", 0]
