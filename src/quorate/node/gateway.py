@@ -534,7 +534,11 @@ class Gateway:
     @property
     def has_listeners(self) -> bool:
         """Whether clients wait for what others write, so that entries should be applied soon."""
-        return self.interest.is_active or self.blocked.is_active
+        return (
+            self.interest.is_active
+            or self.blocked.is_active
+            or (self.broker.is_used and self.broker.is_listening)
+        )
 
     @property
     def has_answers(self) -> bool:

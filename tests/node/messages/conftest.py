@@ -1,5 +1,4 @@
 import pytest
-from tests.node.cluster import SECOND
 
 
 @pytest.fixture
@@ -8,7 +7,7 @@ def call(cluster):
 
     def call(client, *words):
         client.send(*words)
-        cluster.run(SECOND // 8)
+        cluster.run(5_000)
         return client.take_replies()
 
     return call

@@ -65,6 +65,15 @@ def test_commands_around_a_subscription_take_effect_in_order(cluster):
     assert client.take_replies() == [0, None, [b"subscribe", b"a", 1], [b"unsubscribe", b"a", 0], 0]
 
 
+def test_blocked_client_gets_messages_in_resp3(cluster, call):
+    client, other = cluster.followers[0].connect(), cluster.leader.connect()
+    call(client, "HELLO", 3)
+    call(client, "SUBSCRIBE", "news")
+    assert not call(client, "BLPOP", "jobs", 0)
+    call(other, "PUBLISH", "news", "m")
+    assert client.take() == b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\nm\r\n"
+
+
 def test_client_that_ends_its_input_still_gets_its_confirmation(cluster):
     client = cluster.leader.connect()
     client.send("SUBSCRIBE", "a")

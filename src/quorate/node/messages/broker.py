@@ -191,11 +191,9 @@ class Broker:
         connection = subscriber.connection
         self.forget(connection)
         self._end_own_wait(connection, now)
-        if error:
-            connection.answer(error)
         connection.unread.clear()
-        connection.closing = True
-        connection.activate()
+        connection.finish(error)
+        connection.activate()  # its input may have ended before
 
     # ------------------------------------------------------------------ events
 
@@ -237,6 +235,11 @@ class Broker:
     def has_work(self) -> bool:
         """Whether `advance` has to be called again at once."""
         return self._delivery.has_work or self._rows.has_work or bool(self._audit)
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether messages or confirmations depend on how soon this node applies entries."""
+        return bool(self._delivery.subscribers) or self._rows.has_batch
 
     def advance(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
         """Delivers some messages, and writes the counts."""

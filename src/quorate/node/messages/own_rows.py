@@ -83,6 +83,10 @@ class OwnRows:
         """Whether `advance` would begin a batch."""
         return self._batch is None and (bool(self._waiting) or self.are_stale)
 
+    @property
+    def has_batch(self) -> bool:
+        return self._batch is not None
+
     def add(self, changes: Iterator[SubscriptionChange]) -> None:
         """Queues changes. The first is taken only when all earlier ones are in a batch."""
         self._waiting.append(changes)
