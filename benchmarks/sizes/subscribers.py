@@ -28,6 +28,8 @@ CONFIRMATION = encode_push([b"subscribe", b"news", 1], 2)
 MESSAGE = encode_push([b"message", b"news", PAYLOAD], 2)
 BURST = b"for _ = 1, ARGV[1] do redis.call('publish', 'news', ARGV[2]) end"
 STAYING = 10
+LEAVING_PERIOD_S = 0.01
+"""A hundred subscribers leave in this time."""
 SPARE_CONNECTIONS = 100
 
 
@@ -82,15 +84,15 @@ async def measure(cluster: LocalCluster, subscribers: int, messages: int, burst:
     print(f"from PUBLISH to the last subscriber: median {statistics.median(times_ms):.0f} ms")
     while len(audience.transports) > STAYING:
         audience.transports.pop().close()
+        await asyncio.sleep(LEAVING_PERIOD_S if len(audience.transports) % 100 == 0 else 0)
     publisher.write(encode_reply([b"EVAL", BURST, b"0", b"%d" % burst, PAYLOAD], 2))
     time_ms = await audience.time_until_each_has(burst * len(MESSAGE))
     print(f"{burst:,} messages of one script reach {STAYING} subscribers in {time_ms:.0f} ms")
     stalls = read_stalls(cluster, follower.id)
-    blocked_ms = 1000 * max((stall.seconds for stall in stalls), default=0)
+    work_ms = 1000 * max((stall.work for stall in stalls), default=0)
+    print(f"the event loop was blocked by at most {work_ms:.0f} ms of work")
     is_stable = (await status_of(cluster, follower.id)).term == follower.term
-    print(
-        f"event loop blocked for {blocked_ms:.0f} ms;", "no election" if is_stable else "elections"
-    )
+    print("no election" if is_stable else "there were elections")
 
 
 async def main() -> None:

@@ -11,6 +11,7 @@ import msgspec
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Upkeep
 from quorate.kv.formats.short_writes import ShortWrite
+from quorate.kv.formats.subscriptions import SubscriberChange
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
 from quorate.replica.failures import ApplyError, Place
@@ -58,6 +59,8 @@ def _describe_command(command: bytes) -> str:
         return f"a transaction of {names}{_keys(calls)}"
     if isinstance(write, Upkeep):
         return "a node's own write for eviction"
+    if isinstance(write, SubscriberChange):
+        return "a node's own count of subscribers"
     return "a change of users or settings"
 
 

@@ -28,7 +28,7 @@ from quorate.slices import in_parts
 
 _OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep | SubscriberChange
 AnyWrite = LoggedCommand | LoggedTransaction | LongTransaction | _OtherWrite
-WITHOUT_DATA: Final = get_args(UserChange | SettingsChange | Upkeep)
+WITHOUT_DATA: Final = get_args(UserChange | SettingsChange | Upkeep | SubscriberChange)
 """The kinds of write that add no keys, so that none are evicted for them."""
 
 decode_write: Final = msgspec.msgpack.Decoder(
