@@ -173,6 +173,15 @@ def test_prefixes_have_limits(cluster):
 # ---------------------------------------------------------------------- REDIRECT
 
 
+def test_subscriber_gets_the_invalidations_of_a_resp2_connection(cluster, writer):
+    target, client = (Caller(cluster, cluster.followers[0]) for _ in range(2))
+    target.send("SUBSCRIBE __redis__:invalidate")
+    assert client.send(f"CLIENT TRACKING ON REDIRECT {target.id}", "GET k") == [b"OK", None]
+    writer.send("SET k 1", "FLUSHALL")
+    assert target.send() == [[b"message", b"__redis__:invalidate", keys] for keys in ([b"k"], None)]
+    assert client.send() == []
+
+
 def test_redirected_invalidation_waits_for_the_reply_with_the_old_value(cluster):
     follower = cluster.followers[0]
     target = Caller(cluster, follower)

@@ -2,7 +2,8 @@
 
 The machine reports reads (`KeysTracked`) in one order with the changes. So a key is tracked from
 the moment at which its reply is computed, wherever that happens: in a plain read, in a read that
-runs with a write, or in a script or transaction of the log. No mark reaches the log or another node.
+runs with a write, or in a script or transaction of the log. No mark reaches the log or another
+node.
 """
 
 from msgspec.structs import replace
