@@ -63,6 +63,10 @@ class Since:
     """One entry changes any settings of the cluster together."""
     EVICTION: Final = 7
     """`maxmemory-policy` can evict keys, and nodes log which keys they have read."""
+    TRACKING: Final = 7
+    """`CLIENT TRACKING`. It is local to a node, and all nodes of this level have it."""
+    READ_TRANSACTIONS: Final = 7
+    """A transaction without writes is a read. Earlier levels have other limits on its replies."""
     KEY_EVENTS: Final = 7
     """`notify-keyspace-events` publishes the changes of keys."""
     SET_COMPARISONS: Final = 7

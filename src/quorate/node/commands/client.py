@@ -13,6 +13,7 @@ from quorate.node.connections.description import connection_name, describe_clien
 from quorate.node.connections.state import ALL_REQUESTS
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
 CLIENTS = NodeFamily("connection", "Clients")
@@ -148,19 +149,8 @@ def setname(context: NodeContext, name: bytes) -> Reply:
     return OK
 
 
-_CLIENT.define(
-    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
-    "Report changes of the keys that this connection may have cached.",
-)(tracking.tracking)
-_CLIENT.define("CACHING (YES|NO)", "Track the keys of the next command, or do not.")(
-    tracking.caching
-)
-_CLIENT.define("GETREDIR", "Return the ID of the connection that gets the invalidations.")(
-    tracking.getredir
-)
-_CLIENT.define("TRACKINGINFO", "Return the tracking options of this connection.")(
-    tracking.trackinginfo
-)
+for _syntax, _summary, _run in tracking.SUBCOMMANDS:
+    _CLIENT.define(_syntax, _summary, level=Since.TRACKING)(_run)
 
 
 @_CLIENT.define("NO-TOUCH (ON|OFF)", "Let reads of this connection not protect keys from eviction.")

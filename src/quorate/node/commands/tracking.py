@@ -1,5 +1,7 @@
 """The subcommands of `CLIENT` for client-side caches; `node.tracking` does the tracking."""
 
+from collections.abc import Callable
+
 from quorate.kv.errors import CommandError
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
@@ -157,3 +159,16 @@ def _check_modes(new: TrackingOptions, old: TrackingOptions | None) -> None:
         (new.is_opt_in and old.is_opt_out) or (new.is_opt_out and old.is_opt_in)
     ):
         raise CommandError(f"You can't switch OPTIN/OPTOUT mode {_ONLY_AFTER_OFF}")
+
+
+SUBCOMMANDS: list[tuple[str, str, Callable[..., Reply]]] = [
+    (
+        "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix>] [OPTIN] [OPTOUT] [NOLOOP]",
+        "Report changes of the keys that this connection may have cached.",
+        tracking,
+    ),
+    ("CACHING (YES|NO)", "Track the keys of the next command, or do not.", caching),
+    ("GETREDIR", "Return the ID of the connection that gets the invalidations.", getredir),
+    ("TRACKINGINFO", "Return the tracking options of this connection.", trackinginfo),
+]
+"""The syntax, summary and function of each."""

@@ -42,6 +42,7 @@ class Trackers:
         self._trackers: dict[int, Tracker] = {}
         self._ids = count(1)
         self._could_serve = False
+        self._was_flushed = False
 
     def __len__(self) -> int:
         return len(self._trackers)
@@ -94,7 +95,8 @@ class Trackers:
         elif isinstance(event, KeysTracked):
             self._add_keys(event)
         else:
-            self._all_keys_changed()
+            self.keys.clear()
+            self._was_flushed = True  # one message will do for all flushes of a turn
 
     def _add_keys(self, event: KeysTracked) -> None:
         if event.reader in self._trackers:
@@ -114,12 +116,6 @@ class Trackers:
             self._invalidate(key, readers)
         self.prefixes.note_change(key, writer)
 
-    def _all_keys_changed(self) -> None:
-        self._broadcast()
-        self.keys.clear()
-        for tracker in self._trackers.values():
-            self.invalidate_all(tracker)
-
     # ------------------------------------------------------------------ turns
 
     @property
@@ -129,6 +125,7 @@ class Trackers:
             self.keys.has_cleared_keys
             or self.keys.is_over_limit
             or self.prefixes.has_changes
+            or self._was_flushed
             or self._sender.can_release
         )
 
@@ -143,6 +140,10 @@ class Trackers:
             self.finish_all()
         self._could_serve = can_serve
         self._broadcast()
+        if self._was_flushed:
+            self._was_flushed = False
+            for tracker in self._trackers.values():
+                self.invalidate_all(tracker)
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
         self._sender.release_held()
