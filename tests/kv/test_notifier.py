@@ -57,6 +57,15 @@ def test_expired_is_published_once_if_the_key_is_replaced_before_that(server, co
     assert events(server) == b""
 
 
+def test_shortcut_of_set_publishes_expired(server):
+    subscribe(server, "Kx")
+    server.transact(*[("SET", number, "v", "PX", 1) for number in range(MAX_FREED)])
+    server.write("SET", "k", "v", "PX", 5)
+    pass_time(server)
+    server.write("SET", "k", "v")
+    assert events(server) == b"expired"
+
+
 def test_fields_expire_as_in_redis(server):
     server.write("HSET", "k", "a", 1, "b", 2)
     server.write("HPEXPIRE", "k", 50, "FIELDS", 1, "a")

@@ -168,7 +168,7 @@ class KeyValueMachine:
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
-            and not (keyspace.notifier.classes or keyspace.events.writer)
+            and not (keyspace.notifier.reports_sets or keyspace.events.writer)
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.

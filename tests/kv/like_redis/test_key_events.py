@@ -16,7 +16,12 @@ from quorate.kv.data.notifier import parse_classes, show_classes
 
 pytestmark = needs_redis(7, 4)
 
-families = [test_all_types.commands, test_all_types.commands, test_strings.commands, streams.commands]
+families = [
+    test_all_types.commands,
+    test_all_types.commands,
+    test_strings.commands,
+    streams.commands,
+]
 commands = st.sampled_from(families).flatmap(lambda family: family)
 
 

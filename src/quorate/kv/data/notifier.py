@@ -94,12 +94,14 @@ class Notifier:
 
     Attributes:
         classes: the setting, or 0 if it lets no event be published; read-only.
+        reports_sets: whether a plain `SET` has events, apart from `expired`; read-only.
     """
 
     def __init__(
         self, publisher: Publisher, events: EventStream, databases: Sequence[object]
     ) -> None:
         self.classes = 0
+        self.reports_sets = False
         self._publisher = publisher
         self._events = events
         self._databases = databases
@@ -110,6 +112,7 @@ class Notifier:
     def configure(self, classes: int, max_steps: int) -> None:
         """Sets `notify-keyspace-events`, and the ceiling on the work of a command."""
         self.classes = classes if classes & _CHANNELS and classes & ~_CHANNELS else 0
+        self.reports_sets = bool(self.classes & (EventClass.STRING | EventClass.NEW))
         self._max_steps = ENTRY_STEPS + max_steps
 
     def begin_entry(self) -> None:

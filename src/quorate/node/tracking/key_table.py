@@ -4,13 +4,14 @@ A tracker that has ended stays in the table until its keys change or are evicted
 time. Keys are known by name alone, whatever their database, as in Redis.
 """
 
-from collections import OrderedDict
 from collections.abc import Collection
+from itertools import islice
 from typing import Final
 
 from quorate.kv.data.event_stream import KeyInterest
 
 DEFAULT_MAX_KEYS: Final = 1_000_000
+_OLDEST_AT_ONCE: Final = 1_000
 _KEY_BYTES: Final = 200
 _SET_BYTES: Final = 100
 _READER_BYTES: Final = 60
@@ -41,8 +42,9 @@ class KeyTable:
         self.items = 0
         self.size = 0
         self._interest = interest
-        self._readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
-        self._cleared: list[OrderedDict[bytes, int | set[int]]] = []
+        self._readers: dict[bytes, int | set[int]] = {}
+        self._oldest: list[bytes] = []
+        self._cleared: list[dict[bytes, int | set[int]]] = []
 
     def __len__(self) -> int:
         return len(self._readers)
@@ -85,14 +87,23 @@ class KeyTable:
         self.items -= len(ids)
         return ids
 
-    def oldest_key(self) -> bytes:
-        return next(iter(self._readers))
+    def next_victim(self) -> bytes:
+        """Returns a key that was among the oldest recently. The table must not be empty."""
+        # Finding the first key of a dict passes all removed ones, so it is done for many at once.
+        # An `OrderedDict` of a million keys would stop the node for half a second when it grows.
+        while not self._oldest or self._oldest[-1] not in self._readers:
+            if self._oldest:
+                self._oldest.pop()
+            else:
+                self._oldest = [*islice(self._readers, _OLDEST_AT_ONCE)][::-1]
+        return self._oldest.pop()
 
     def clear(self) -> None:
         """Removes all keys. `free` frees their memory later."""
         if self._readers:
             self._cleared.append(self._readers)
-            self._readers = OrderedDict()
+            self._readers = {}
+            self._oldest = []
             self.items = self.size = 0
 
     def free(self, count: int) -> None:

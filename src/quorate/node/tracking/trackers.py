@@ -164,7 +164,7 @@ class Trackers:
         for _ in range(most):
             if not self.keys.is_over_limit:
                 return
-            key = self.keys.oldest_key()
+            key = self.keys.next_victim()
             self._invalidate(key, self.keys.pop(key))
 
     def _invalidate(self, key: bytes, readers: Iterable[int]) -> None:
