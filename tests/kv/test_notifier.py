@@ -1,4 +1,4 @@
-"""Key-space events that depend on time, limits and snapshots; `like_redis` has those of commands."""
+"""Key-space events that depend on time, limits and snapshots; `like_redis` has the others."""
 
 import pytest
 from tests.kv.key_events import subscribe, take_messages

@@ -314,6 +314,7 @@ class Dispatcher:
 
     def _block(self, waiter: Waiter, now: int) -> None:
         """Begins a call that may wait for an element; a long one when its parsing job ends."""
+        self._gateway.trackers.cover_waiter(waiter)
         job = self._long_requests.get(waiter.connection.id)
         if job is None:
             self._blocked.begin(waiter, now)

@@ -63,7 +63,7 @@ class CachingClient:
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 100))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 100))]
 )
 def test_caches_equal_the_data_whenever_the_cluster_is_quiet(seed):
     rng = random.Random(seed)

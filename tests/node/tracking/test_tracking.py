@@ -101,6 +101,14 @@ def test_reads_that_cannot_be_tracked_invalidate_everything(cluster):
     assert client.send(("ONCE", session, 1, 0, *GET_IN_SCRIPT)) == [None, *invalidations(None)]
 
 
+def test_read_that_has_waited_invalidates_its_keys_after_its_reply(cluster, writer):
+    client = tracking(cluster)
+    assert client.send("XREAD BLOCK 1 STREAMS k 0") == [None, *invalidations(b"k")]
+    assert client.send("XREAD BLOCK 0 STREAMS k 0") == []
+    writer.send("XADD k 1 f v")
+    assert client.send() == [{b"k": [[b"1-0", [b"f", b"v"]]]}, *invalidations(b"k")]
+
+
 def test_caching_holds_for_one_command_or_transaction(cluster, writer):
     opt_in, opt_out = tracking(cluster, "OPTIN"), tracking(cluster, "OPTOUT")
     for client, answer in ((opt_in, "CLIENT CACHING YES"), (opt_out, "CLIENT CACHING NO")):
@@ -135,6 +143,14 @@ def test_noloop_skips_only_own_writes(cluster, writer, mode):
     client.send("SET k 4 PX 900", "GET k")
     cluster.run(SECOND)
     assert client.send() == invalidations(b"k")
+
+
+def test_noloop_does_not_skip_a_key_that_an_own_write_evicts(cluster):
+    client = tracking(cluster, "NOLOOP")
+    client.send(("SET", "k", "x" * 3_000, "EX", 100), "STRLEN k")
+    client.send("CONFIG SET maxmemory 5000 maxmemory-policy volatile-ttl")
+    replies = client.send(("SET", "a", "x" * 3_000), "SET b 1")
+    assert replies == [b"OK", b"OK", *invalidations(b"k")]
 
 
 def test_table_invalidates_its_oldest_keys_at_either_limit():

@@ -367,6 +367,8 @@ class BlockedClients:
         self._stop_waiting(connection, now)
         if reply and not waiter.is_muted:
             connection.answer_call(reply, waiter.command, waiter.arguments, waiter.size, began_at)
+        if waiter.on_finish is not None:
+            waiter.on_finish()
         if waiter.is_closing:
             _close(connection)
         connection.activate()

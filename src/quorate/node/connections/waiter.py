@@ -1,5 +1,6 @@
 """One blocking call of one connection. `node.blocking` leads it to its reply."""
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.table.definition import Command
@@ -38,6 +39,7 @@ class Waiter:
         is_ending: whether it takes `last_reply` unless the attempt in flight finds something.
         last_reply: encoded; empty if the connection is closed without a reply.
         is_closing: whether the connection ends with this call.
+        on_finish: called after the reply.
     """
 
     __slots__ = (
@@ -53,6 +55,7 @@ class Waiter:
         "is_ending",
         "is_muted",
         "last_reply",
+        "on_finish",
         "rank",
         "size",
         "slot",
@@ -91,6 +94,7 @@ class Waiter:
         self.is_ending = False
         self.last_reply = encode_reply(NULL_ARRAY, connection.state.protocol)
         self.is_closing = False
+        self.on_finish: Callable[[], None] | None = None
 
     def set_call(self, arguments: list[bytes], demand: Demand) -> None:
         """Sets what the waiter executes, while it is in no queue."""

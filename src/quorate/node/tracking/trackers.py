@@ -1,6 +1,7 @@
 """The trackers of one node: turns the machine's events about keys into invalidations."""
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import count
 from typing import Final
 
@@ -8,6 +9,7 @@ from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import AllKeysChanged, KeyChanged, KeysTracked
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.tracker import Tracker, TrackingOptions
+from quorate.node.connections.waiter import Waiter
 from quorate.node.tracking.invalidations import Invalidation, InvalidationSender
 from quorate.node.tracking.key_table import KeyTable
 from quorate.node.tracking.prefix_table import PrefixTable
@@ -85,6 +87,16 @@ class Trackers:
         """Empties a client's cache after its earlier replies, whose keys could not be tracked."""
         self._sender.send(tracker, _EVERYTHING)
 
+    def cover_waiter(self, waiter: Waiter) -> None:
+        """Lets a tracked read that may wait invalidate its keys right after its reply.
+
+        That reply may be a timeout, which the machine never sees.
+        """
+        tracker = waiter.connection.state.tracker
+        if tracker is not None and tracker.tracks_reads and not waiter.command.is_write:
+            keys = [key for key, _ in waiter.command.used_keys(waiter.arguments)]
+            waiter.on_finish = partial(self._invalidate, keys, (tracker.id,))
+
     # ------------------------------------------------------------------ events of the machine
 
     def take_event(self, event: KeyChanged | KeysTracked | AllKeysChanged) -> None:
@@ -113,7 +125,7 @@ class Trackers:
             self.keys.add(key, writer)
             readers = [reader for reader in readers if reader != writer]
         if readers:
-            self._invalidate(key, readers)
+            self._invalidate([key], readers)
         self.prefixes.note_change(key, writer)
 
     # ------------------------------------------------------------------ turns
@@ -165,10 +177,10 @@ class Trackers:
             if not self.keys.is_over_limit:
                 return
             key = self.keys.next_victim()
-            self._invalidate(key, self.keys.pop(key))
+            self._invalidate([key], self.keys.pop(key))
 
-    def _invalidate(self, key: bytes, readers: Iterable[int]) -> None:
-        invalidation = Invalidation([key])
+    def _invalidate(self, keys: list[bytes], readers: Iterable[int]) -> None:
+        invalidation = Invalidation(keys)
         for reader in readers:
             tracker = self._trackers.get(reader)
             if tracker is not None:
