@@ -36,6 +36,11 @@ nav:
       - Any Redis client: develop/redis-clients.md
       - quorate.Redis: develop/redis-py.md
       - Clerk: develop/clerk.md
+      - Queues: develop/queues.md
+      - Streams: develop/streams.md
+      - Messages: develop/messages.md
+      - Key events and client-side caches: develop/key-events.md
+      - Caches: develop/caches.md
       - Transactions: develop/transactions.md
       - Scripts: develop/scripts.md
       - Locks: develop/locks.md
@@ -75,8 +80,10 @@ nav:
           - Hashes: reference/commands/hashes.md
           - Sets: reference/commands/sets.md
           - Sorted sets: reference/commands/sorted-sets.md
+          - Streams: reference/commands/streams.md
           - Geo: reference/commands/geo.md
           - HyperLogLog: reference/commands/hyperloglog.md
+          - Publish and subscribe: reference/commands/messages.md
           - Scripts and functions: reference/commands/scripting.md
           - Transactions: reference/commands/transactions.md
           - Connection: reference/commands/connection.md

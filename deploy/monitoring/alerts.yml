@@ -270,7 +270,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the data takes more than 90 % of `maxmemory`; above it, writes are refused."
+          summary: "{{ $labels.instance }}: the data takes more than 90 % of `maxmemory`, and no key can be evicted; above it, writes are refused."
           action: "Remove keys or give them a time to live, or raise it with `CONFIG SET maxmemory` if every node has the memory."
 
       - alert: QuorateMemoryFilling

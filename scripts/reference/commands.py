@@ -24,6 +24,7 @@ PAGES = {
     "stream": ("streams", "Streams"),
     "geo": ("geo", "Geo"),
     "hyperloglog": ("hyperloglog", "HyperLogLog"),
+    "pubsub": ("messages", "Publish and subscribe"),
     "scripting": ("scripting", "Scripts and functions"),
     "transactions": ("transactions", "Transactions"),
     "connection": ("connection", "Connection"),
