@@ -25,8 +25,10 @@ QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "20")
 class Cluster:
     """A `LocalCluster`, with the questions that tests have about it."""
 
-    def __init__(self, directory, *, nodes=3, serve_options=()):
-        self.local = LocalCluster.create(directory, nodes=nodes, serve_options=serve_options)
+    def __init__(self, directory, *, nodes=3, serve_options=(), **options):
+        self.local = LocalCluster.create(
+            directory, nodes=nodes, serve_options=serve_options, **options
+        )
         self.nodes = [member.id for member in self.local.members]
         self._addresses = {m.id: _host_and_port(m.client) for m in self.local.members}
         self._peer_addresses = {m.id: _host_and_port(m.peer) for m in self.local.members}

@@ -2,24 +2,41 @@
 
 from typing import NamedTuple
 
-from quorate.transfer.records import (
+from quorate.rdb.values import (
     PART_MEMBERS,
+    ConsumerItem,
+    EntryItem,
+    GroupItem,
+    HistoryItem,
+    format_id,
+)
+from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
     ListRecord,
     SetRecord,
     SortedSetRecord,
+    StreamRecord,
     StringRecord,
     UnsupportedRecord,
 )
 
 
 class Key(NamedTuple):
-    """A hash is a dict of pairs: value and deadline. A sorted set is a dict of scores."""
+    """A hash is a dict of pairs: value and deadline. A sorted set is a dict of scores.
+
+    A stream is a dict too: see `_stream`.
+    """
 
     type: str
     value: object = None
     deadline_ms: int | None = None
+
+
+def replicated_part(stream):
+    """Leaves out of a stream what Redis does not send to a replica, or not in every release."""
+    kept = {"entry": slice(None), "history": slice(None), "group": slice(1), "pending": slice(2)}
+    return {name: value[kept[name[0]]] for name, value in stream.items() if name[0] in kept}
 
 
 def keys_in(records):
@@ -37,7 +54,8 @@ def keys_in(records):
             whole = keys[name]
             assert (last, whole.type, whole.deadline_ms) == (name, part.type, part.deadline_ms)
             (whole.value.extend if part.type == "list" else whole.value.update)(part.value)
-        assert not isinstance(part.value, list | set | dict) or 0 < len(part.value) <= PART_MEMBERS
+        members = record.items if part.type == "stream" else part.value
+        assert not isinstance(members, list | set | dict) or 0 < len(members) <= PART_MEMBERS
         last = name
     return keys
 
@@ -55,9 +73,25 @@ def _key_of(record):
         case HashRecord():
             deadlines_ms = record.field_deadlines_ms
             content = "hash", {f: (value, deadlines_ms.get(f)) for f, value in record.fields}
+        case StreamRecord():
+            content = "stream", dict(pair for item in record.items for pair in _pairs_of(item))
         case UnsupportedRecord():
             content = record.type_name, None
     return Key(*content, record.deadline_ms)
+
+
+def _pairs_of(item):
+    match item:
+        case EntryItem(entry_id, fields):
+            yield ("entry", format_id(entry_id)), fields
+        case HistoryItem(last_id, added, max_deleted_id):
+            yield ("history",), (format_id(last_id), added, format_id(max_deleted_id))
+        case GroupItem(name, last_id, read):
+            yield ("group", name), (format_id(last_id), read)
+        case ConsumerItem(group, name, seen_ms, active_ms, pending):
+            yield ("consumer", group, name), (seen_ms, -1 if active_ms is None else active_ms)
+            for entry_id, time_ms, count in pending:
+                yield ("pending", group, format_id(entry_id)), (name, count, time_ms)
 
 
 def keys_of_server(execute, databases, *, has_field_deadlines=True):
@@ -95,7 +129,28 @@ def _value(execute, key, kind, has_field_deadlines):
                 field: (value, None if deadline_ms == -1 else deadline_ms)
                 for field, value, deadline_ms in zip(fields, flat[1::2], deadlines_ms, strict=True)
             }
+        case "stream":
+            return _stream(_as_dict(execute("XINFO", "STREAM", key, "FULL", "COUNT", 0)))
     return None
+
+
+def _stream(info):
+    history = info[b"last-generated-id"], info[b"entries-added"], info[b"max-deleted-entry-id"]
+    stream = {("entry", entry_id): fields for entry_id, fields in info[b"entries"]}
+    stream["history",] = history
+    for group in map(_as_dict, info[b"groups"]):
+        name = group[b"name"]
+        stream["group", name] = group[b"last-delivered-id"], group[b"entries-read"]
+        for each in map(_as_dict, group[b"consumers"]):
+            seen_ms = each[b"seen-time"]
+            stream["consumer", name, each[b"name"]] = seen_ms, each.get(b"active-time", seen_ms)
+        for entry_id, consumer, time_ms, count in group[b"pending"]:
+            stream["pending", name, entry_id] = consumer, count, time_ms
+    return stream
+
+
+def _as_dict(flat):
+    return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
 class Trickle:

@@ -58,14 +58,40 @@ def ziplist(*entries):
 
 AT_MS = 4_102_444_800_000
 LONG = b"x" * 300
-ID = bytes(16)
+ID = struct.pack(">QQ", 5, 5)
 MODULE_ID = length(0x45E25238DF912C03)
 MODULE_ITEMS = b"\x01\x05\x02\x40\xff\x03" + bytes(4) + b"\x04" + bytes(8) + b"\x05\xc0\x01\x00"
 EXPIRING = Key("hash", {b"a": (b"1", AT_MS), b"b": (b"2", None)})
 PACKED_EXPIRING = listpack(b"\x81a", b"\x01", b"\xf4" + time(AT_MS), b"\x81b", b"\x02", b"\x00")
-NODES = b"\x01" + strings(ID, b"entries")
-PENDING = b"\x01" + ID + time(1) + b"\x01"
-GROUP = b"\x01\x01g" + bytes(3) + PENDING + b"\x01\x01c" + time(1) + time(2) + b"\x01" + ID
+NODES = (
+    b"\x01"
+    + string(ID)
+    + listpack(
+        *(b"\x02", b"\x01", b"\x01", b"\x81f", b"\x00"),
+        *(b"\x03", b"\x00", b"\x00", b"\x84gone", b"\x04"),
+        *(b"\x02", b"\x00", b"\x01", b"\x81v", b"\x04"),
+        *(b"\x00", b"\x02", b"\xdf\xff", b"\x01", b"\x81g", b"\x07", b"\x06"),
+    )
+    + b"\x02\x09\x00"
+)
+"""With the length and the last id."""
+HISTORY = b"\x05\x06\x05\x05\x03"
+PENDING = b"\x01" + ID + time(1) + b"\x04"
+GROUP = b"\x01\x01g\x05\x05\x01" + PENDING
+CONSUMER = b"\x01\x01c" + time(3) + time(2) + b"\x01" + ID
+STREAM = {
+    ("entry", b"5-6"): [b"f", b"v"],
+    ("entry", b"7-4"): [b"g", b"7"],
+    ("history",): (b"9-0", 3, b"5-5"),
+    ("group", b"g"): (b"5-5", 1),
+}
+OWNED = {("consumer", b"g", b"c"): (3, 2), ("pending", b"g", b"5-5"): (b"c", 4, 1)}
+RELEASED = {("consumer", b"g", b""): (0, -1), ("pending", b"g", b"5-5"): (b"", 4, 1)}
+OF_5_0 = {
+    ("history",): (b"9-0", 2, b"0-0"),
+    ("group", b"g"): (b"5-5", None),
+    ("consumer", b"g", b"c"): (3, 3),
+}
 PRODUCERS = bytes(2) + b"\x01\x01p\x01\x01i" + bytes(4)
 
 VALUES = {
@@ -110,17 +136,10 @@ VALUES = {
     ),
     "stream of 5.0": (
         15,
-        NODES
-        + bytes(3)
-        + b"\x01\x01g"
-        + bytes(2)
-        + PENDING
-        + b"\x01\x01c"
-        + time(1)
-        + b"\x01"
-        + ID,
-        Key("stream"),
+        NODES + b"\x01\x01g\x05\x05" + PENDING + b"\x01\x01c" + time(3) + b"\x01" + ID,
+        Key("stream", STREAM | OWNED | OF_5_0),
     ),
+    "stream of 7.2": (21, NODES + HISTORY + GROUP + CONSUMER, Key("stream", STREAM | OWNED)),
     "quicklist of listpacks": (
         18,
         b"\x02\x02" + listpack(b"\xdf\xff", b"\xe0\x01a", b"\xf0\x01\0\0\0b") + b"\x01\x01c",
@@ -138,8 +157,16 @@ VALUES = {
         EXPIRING,
     ),
     "packed deadlines": (25, time(AT_MS) + PACKED_EXPIRING, EXPIRING),
-    "stream of 8.6": (26, NODES + bytes(8) + GROUP + PRODUCERS, Key("stream")),
-    "stream of 8.8": (27, NODES + bytes(8) + GROUP + b"\x01" + ID + PRODUCERS, Key("stream")),
+    "stream of 8.6": (
+        26,
+        NODES + HISTORY + GROUP + CONSUMER + PRODUCERS,
+        Key("stream", STREAM | OWNED),
+    ),
+    "stream of 8.8": (
+        27,
+        NODES + HISTORY + GROUP + b"\x00\x01" + ID + PRODUCERS,
+        Key("stream", STREAM | RELEASED),
+    ),
     "array": (28, b"\x02\x01\x05\x00\x00\x01a\x09\x01" + bytes(8), Key("array")),
 }
 """The number of a type, a value of it, and what that means."""

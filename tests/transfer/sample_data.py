@@ -41,13 +41,33 @@ def fill(execute, *, has_field_deadlines=True):
             execute("HSET", key, *_flat(zip(members, members, strict=True)))
             execute("HPEXPIREAT", key, LATER_MS, "FIELDS", 1, members[0])
             execute("HPEXPIREAT", key, LATER_MS + 2**33, "FIELDS", 1, members[-1])
-    for key in ("list many", "set small", "zset many", "hash many"):
+    _add_streams(execute, sizes)
+    for key in ("stream many", "list many", "set small", "zset many", "hash many"):
         execute("PEXPIREAT", key, LATER_MS + 1)
     for database in DATABASES[1:]:
         execute("SELECT", database)
         execute("RPUSH", "list small", database)
     execute("SELECT", 0)
     execute("FUNCTION", "LOAD", LIBRARY)
+
+
+def _add_streams(execute, sizes):
+    for number, value in enumerate(sizes["small"] + sizes["long"], 1):
+        fields = ("usual", value) if number % 3 else (value, "x", value, "again")
+        execute("XADD", "stream small", f"{number**11}-{2**64 - number}", *fields)
+    for number in range(1, 1201):
+        execute("XADD", "stream many", f"{number // 3 + 1}-{number % 3}", "n", number)
+    execute("XGROUP", "CREATE", "stream many", "workers", 0)
+    execute("XGROUP", "CREATE", "stream many", b"\xff", "77-7")
+    execute("XGROUP", "CREATECONSUMER", "stream many", "workers", "idle")
+    for consumer, count in (("bob", 5), ("ann", 1100), ("", 5)):
+        group = ("GROUP", "workers", consumer)
+        execute("XREADGROUP", *group, "COUNT", count, "STREAMS", "stream many", ">")
+    execute("XCLAIM", "stream many", "workers", "bob", 0, "9-0", "TIME", 12345, "RETRYCOUNT", 300)
+    execute("XDEL", "stream many", "9-1", "401-0")  # one of them stays pending
+    execute("XTRIM", "stream many", "MINID", 2)
+    execute("XGROUP", "CREATE", "stream never used", "group", "$", "MKSTREAM")
+    execute("XADD", "stream emptied", "MAXLEN", 0, "5-5", "a", "b")
 
 
 def _flat(pairs):

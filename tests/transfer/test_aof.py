@@ -85,8 +85,11 @@ def test_damage_is_not_taken_for_the_end(data):
     ],
 )
 def test_commands_that_a_running_source_would_be_asked_about(command, expected):
-    def deadlines(_key, fields):
-        return [5 if field == b"timed" else None for field in fields]
+    class Cluster:
+        has_streams = True
 
-    changes = changes_of(0, command.encode().split(), 1000, deadlines)
+        def field_deadlines(self, _key, fields):
+            return [5 if field == b"timed" else None for field in fields]
+
+    changes = changes_of(0, command.encode().split(), 1000, Cluster())
     assert b"; ".join(b" ".join(w) for c in changes for w in c.commands).decode() == expected

@@ -13,9 +13,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.transfer.contents import Key, Trickle, keys_in
 
+from quorate.rdb.values import (
+    PART_MEMBERS,
+    ConsumerItem,
+    EntryItem,
+    GroupItem,
+    HistoryItem,
+    ListValue,
+    make_id,
+)
 from quorate.transfer.json_lines import lines_of, read_records
 from quorate.transfer.records import (
-    PART_MEMBERS,
     HashRecord,
     KeyRecord,
     LibraryRecord,
@@ -24,8 +32,9 @@ from quorate.transfer.records import (
     SetRecord,
     SortedSetRecord,
     SourceError,
+    StreamRecord,
     StringRecord,
-    list_records,
+    value_records,
 )
 
 AT_MS = 1_893_456_000_000
@@ -41,6 +50,7 @@ FILE = """\
 {"db":0,"key":"ranks","type":"zset","value":{"ann":0.1,"bob":"inf"}}
 {"db":0,"key":"user:1","type":"hash","value":{"name":"Ann","code":"4711"},"fields_expire_at_ms":{"code":1893456000000}}
 {"db":0,"key":"raw","type":"hash","value":[[{"base64":"AA=="},"zero"],["one","1"]]}
+{"db":0,"key":"orders","type":"stream","value":[{"id":"5-0","fields":{"item":"tea"}}],"history":{"last_id":"6-0","entries_added":2,"max_deleted_id":"6-0"},"groups":[{"name":"packers","last_id":"5-0","entries_read":1}],"consumers":[{"group":"packers","name":"ann","seen_at_ms":1893456000000,"active_at_ms":null,"pending":[{"id":"5-0","delivered_at_ms":1893456000000,"deliveries":3}]}]}
 {"db":2,"key":"jobs","type":"list","value":["a","b"],"part":1,"more":true}
 {"db":2,"key":"jobs","type":"list","value":["c"],"part":2,"more":false}
 {"export":"end"}
@@ -59,6 +69,16 @@ RECORDS = [
         field_deadlines_ms={b"code": AT_MS},
     ),
     HashRecord(database=0, key=b"raw", fields=[(b"\x00", b"zero"), (b"one", b"1")]),
+    StreamRecord(
+        database=0,
+        key=b"orders",
+        items=[
+            EntryItem(make_id(5, 0), [b"item", b"tea"]),
+            HistoryItem(make_id(6, 0), 2, make_id(6, 0)),
+            GroupItem(b"packers", make_id(5, 0), 1),
+            ConsumerItem(b"packers", b"ann", AT_MS, None, [(make_id(5, 0), AT_MS, 3)]),
+        ],
+    ),
     ListRecord(database=2, key=b"jobs", elements=[b"a", b"b"]),
     ListRecord(database=2, key=b"jobs", elements=[b"c"], is_first=False),
 ]
@@ -73,6 +93,10 @@ def error_of(data):
     with pytest.raises(SourceError) as raised:
         read(data)
     return str(raised.value)
+
+
+def stream_line(*entries, **others):
+    return json.dumps({"key": "k", "type": "stream", "value": entries, **others})
 
 
 def test_format_is_as_promised():
@@ -118,9 +142,19 @@ def test_every_byte_survives(written):
     assert read("\n".join(rewritten)) == written
 
 
+def test_stream_needs_only_its_entries_and_may_repeat_a_field():
+    (record,) = read(stream_line({"id": "5-1", "fields": [["a", 1], ["a", 2]]}))
+    entry_id = make_id(5, 1)
+    assert record.items == [
+        EntryItem(entry_id, [b"a", b"1", b"a", b"2"]),
+        HistoryItem(entry_id, 1, make_id(0, 0)),
+    ]
+    assert read(b"".join(lines_of([record]))) == [record]
+
+
 def test_large_collection_has_several_lines_and_a_long_line_gives_parts():
     elements = [b"%d" % number for number in range(2 * PART_MEMBERS + 1)]
-    parts = list(list_records(KeyRecord(database=0, key=b"k"), elements))
+    parts = list(value_records(KeyRecord(database=0, key=b"k"), ListValue(elements)))
     lines = list(lines_of(parts + parts))
     assert [json.loads(line).get("part") for line in lines] == [None, 1, 2, 3, 1, 2, 3, None]
     assert read(b"".join(lines)) == parts + parts
@@ -163,7 +197,7 @@ def test_failed_export_has_no_last_line():
     assert "cut off" in error_of(b"".join(lines))
 
 
-@pytest.mark.parametrize(("pattern", "count"), [('"db":2', 2), ("hash", 2), ("^(?!.*photo)", 9)])
+@pytest.mark.parametrize(("pattern", "count"), [('"db":2', 2), ("hash", 2), ("^(?!.*photo)", 10)])
 def test_lines_can_be_picked(pattern, count):
     assert len(read("".join(line for line in LINES if re.search(pattern, line)))) == count
 
@@ -207,7 +241,16 @@ def test_line_written_by_hand(fields, expected):
         ('{"key": "k", "value": "v", "ttl": 5}', 'no field "ttl": its fields are db, key'),
         ('{"key": "k", "value": "v", "db": -1}', ".db is -1"),
         ('{"key": "k", "value": "v", "expires_at_ms": "2030-01-01"}', '.expires_at_ms is "2030'),
-        ('{"key": "k", "type": "stream"}', '.type is "stream": write one of string, list'),
+        ('{"key": "k", "type": "array"}', '.type is "array": write one of string, list'),
+        (stream_line({"id": "1", "fields": {"a": 1}}), '.value[0].id is "1": write an id'),
+        (stream_line({"id": "0-0", "fields": {"a": 1}}), "write an id above 0-0"),
+        (stream_line({"id": "1-0", "fields": {}}), ".value[0].fields is empty"),
+        (stream_line({"id": "1-0", "a": 1}), '.value[0] has no field "a"'),
+        (stream_line(consumers=[{"group": "g"}]), "the name of one of the .groups"),
+        (
+            stream_line(history={"last_id": "1-0", "entries_added": 1, "max_deleted_id": "2-0"}),
+            '.history.last_id is "1-0"',
+        ),
         ('{"key": "k", "type": "set", "value": ["a", null]}', ".value[1] is missing or null"),
         ('{"key": "k", "type": "zset", "value": {"a": "nan"}}', '.value["a"] is "nan"'),
         ('{"key": "k", "type": "zset", "value": {"a": 1e999}}', '.value["a"] is 1e999'),

@@ -10,11 +10,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.transfer import rdb_bytes
 from tests.transfer.contents import Key, Trickle, keys_in
-from tests.transfer.rdb_bytes import VALUES, checked, file, item, length, listpack, string
+from tests.transfer.rdb_bytes import (
+    CONSUMER,
+    GROUP,
+    HISTORY,
+    NODES,
+    VALUES,
+    checked,
+    file,
+    item,
+    length,
+    listpack,
+    string,
+)
 
-from quorate.transfer.rdb import read_dump, read_records
-from quorate.transfer.rdb.reader import MAX_AUXILIARY_FIELDS
-from quorate.transfer.records import PART_BYTES, PART_MEMBERS, ScriptRecord, SourceError
+from quorate.rdb.values import PART_BYTES, PART_MEMBERS
+from quorate.transfer.rdb import MAX_AUXILIARY_FIELDS, read_dump, read_records
+from quorate.transfer.records import ScriptRecord, SourceError
 
 SIMPLE = item(0, b"\x01v")
 KEY_METADATA = b"\xf3\x01meta" + rdb_bytes.MODULE_ITEMS
@@ -124,6 +136,10 @@ def test_newer_version_is_read_until_it_has_a_new_type():
         (file(item(17, listpack(b"\x81a", b"\x81b"))), "a score is not a number"),
         (file(item(16, listpack(b"\x81a"))), "lacks its last entry"),
         (file(item(20, listpack(b"\x85a"))), "reaches beyond its listpack"),
+        (file(item(21, NODES[:-3] + b"\x03")), "another length than it says"),
+        (file(item(21, b"\x02" + NODES[1:-3] * 2)), "entries of a stream are out of order"),
+        (file(item(21, NODES + HISTORY + GROUP + b"\x00")), "a pending entry has no consumer"),
+        (file(item(21, NODES + HISTORY + GROUP + CONSUMER[:-1] + b"!")), "is not pending for it"),
         (file(item(0, b"\xc3\x02\x05\xff\xff")), "cannot be unpacked"),
         (file(item(0, b"\xc3\x02\x05\x00a")), "cannot be unpacked"),
     ],

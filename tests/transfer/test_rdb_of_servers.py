@@ -1,8 +1,9 @@
-"""What real servers save and dump is read as they answer it."""
+"""What real servers save and dump is read as they answer it, and they load what we dump."""
 
 import contextlib
 import io
 import os
+import random
 import re
 import shutil
 import subprocess
@@ -11,12 +12,16 @@ from pathlib import Path
 
 import hiredis
 import pytest
+from tests.kv.commands.test_dumps import VALUE, restore
 from tests.kv.redis_server import Redis
+from tests.kv.server import Server as Machine
 from tests.support.eventually import eventually
 from tests.transfer.contents import Key, keys_in, keys_of_server
 from tests.transfer.rdb_bytes import VALUES, checked
 from tests.transfer.sample_data import DATABASES, LIBRARY, fill
+from tests.transfer.test_snapshot_records import keys_of
 
+from quorate.protocol.replies import OK
 from quorate.transfer.rdb import read_dump, read_records
 from quorate.transfer.records import LibraryRecord
 
@@ -85,14 +90,7 @@ def connected(directory):
         return None
 
 
-def add_streams(server):
-    server.execute("XADD", "stream", "1-1", "a", "b" * 100)
-    server.execute("XADD", "stream", "2-1", "a", "c")
-    server.execute("XGROUP", "CREATE", "stream", "group", 0)
-    server.execute("XREADGROUP", "GROUP", "group", "consumer", "STREAMS", "stream", ">")
-    server.execute("XGROUP", "CREATE", "empty stream", "group", "$", "MKSTREAM")
-    if server.has("XNACK"):
-        server.execute("XNACK", "stream", "group", "FAIL", "IDS", 1, "1-1")
+def add_later_types(server):
     if server.has("XCFGSET"):
         server.execute("XADD", "stream", "IDMP", "producer", "id", "*", "a", "d")
     if server.has("ARSET"):
@@ -118,7 +116,7 @@ SETTINGS = {
 def test_file_has_what_the_server_answers(start, settings):
     server = start(*SETTINGS[settings])
     fill(server.execute, has_field_deadlines=server.has_field_deadlines)
-    add_streams(server)
+    add_later_types(server)
     stream, auxiliary = io.BytesIO(server.saved() + b"changes"), {}
 
     records = list(read_records(stream, auxiliary))
@@ -134,11 +132,55 @@ def test_file_has_what_the_server_answers(start, settings):
 def test_dump_has_what_the_server_answers(start):
     server = start()
     fill(server.execute, has_field_deadlines=server.has_field_deadlines)
-    add_streams(server)
+    add_later_types(server)
     for (_, key), expected in server.keys([0]).items():
         payload = server.execute("DUMP", key)
         records = read_dump(payload, database=7, key=key, deadline_ms=expected.deadline_ms)
         assert keys_in(records) == {(7, key): expected}
+
+
+def test_dumps_go_to_the_machine_and_back(start):
+    """Only Redis 7.4 loads our hashes with deadlines, and Redis 7.0 not our streams."""
+    server, machine = start("--sanitize-dump-payload", "yes"), Machine()
+    fill(server.execute, has_field_deadlines=server.has_field_deadlines)
+    info = server.execute("INFO")
+    if b"valkey" in info:  # see `writer._back_length`
+        entries = server.execute("XRANGE", "stream small", "-", "+")
+        odd = [entry_id for entry_id, fields in entries if 16_378 in map(len, fields)]
+        server.execute("XDEL", "stream small", *odd)
+    expected = server.keys([0])
+    for (_, key), content in expected.items():
+        payload = server.execute("DUMP", key)
+        assert restore(machine, key, content.deadline_ms or 0, payload, "ABSTTL") is OK
+    assert keys_of(machine.machine, [0]) == expected
+    refused = (
+        b"stream" if b"redis_version:7.0" in info else b"expiring" if b"valkey" in info else b"?"
+    )
+    for (_, key), content in expected.items():
+        if not key.startswith(refused):
+            payload = machine.read("DUMP", key)
+            server.execute("RESTORE", key, content.deadline_ms or 0, payload, "ABSTTL", "REPLACE")
+    assert server.keys([0]) == expected
+    assert server.execute("XREVRANGE", "stream small", "+", "-") == [
+        [name[1], fields]
+        for name, fields in reversed(expected[0, b"stream small"].value.items())
+        if name[0] == "entry"
+    ]
+
+
+def test_errors_of_restore_come_in_the_same_order(start):
+    server, machine, rng = start(), Machine(), random.Random(1)
+    payloads = [VALUE, VALUE, b"", VALUE[:-8] + bytes(8), checked(b"\x00\x01v\x63\x00")]
+    payloads += [checked(b"\x01\x00\x09\x00"), checked(b"\x02\x02\x01a\x01a\x09\x00")]
+    options = ["REPLACE", "absttl", "IDLETIME", "FREQ", "FREQ", 1, 1, -1, 256, "x"]
+    for number in range(600):
+        words = [number // 4, rng.choice([0, 0, 9_000_000, -1, "x"]), rng.choice(payloads)]
+        words += rng.choices(options, k=rng.randrange(5))
+        reply = restore(machine, *words)
+        theirs = server.connection.execute("RESTORE", *words)
+        assert (b"OK" if reply is OK else str(reply)) == (
+            str(theirs) if isinstance(theirs, Exception) else theirs
+        ), words
 
 
 def test_bytes_made_by_hand_mean_the_same_to_the_server(start):
@@ -146,7 +188,7 @@ def test_bytes_made_by_hand_mean_the_same_to_the_server(start):
     has_all = server.has_field_deadlines and b"valkey_version" not in server.execute("INFO")
     expected = {}
     for name, (code, value, key) in VALUES.items():
-        if key.value is not None and (has_all or code <= 18):
+        if key.value is not None and code <= (25 if has_all else 18) and code != 15:
             version = b"\x0c\x00" if has_all else b"\x0a\x00"
             server.execute("RESTORE", name, 0, checked(bytes([code]) + value + version))
             expected[0, name.encode()] = key

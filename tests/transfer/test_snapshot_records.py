@@ -1,5 +1,8 @@
 """The records of a snapshot are what commands would read at its moment."""
 
+import io
+
+import hiredis
 import msgspec
 import pytest
 from tests.kv.server import Server
@@ -11,12 +14,14 @@ from quorate.codec.log import decode_record
 from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import read
-from quorate.protocol.replies import ErrorReply, Shaped, SimpleString
+from quorate.protocol.replies import ErrorReply
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
+from quorate.transfer import json_lines
 from quorate.transfer.records import KeyRecord, LibraryRecord, ScriptRecord, SourceError
 from quorate.transfer.snapshot import records_of
 from quorate.wire.announcement import LEVELS
+from quorate.wire.resp_reply import encode_reply
 
 
 def sections_of(server, level=LEVELS.highest):
@@ -41,9 +46,9 @@ class Connection:
         encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         reply = self._run(*encoded, database=self._database)
         assert not isinstance(reply, ErrorReply), words[:2]
-        if isinstance(reply, SimpleString):
-            return reply.text.encode()
-        return reply.items if isinstance(reply, Shaped) else reply
+        reader = hiredis.Reader()
+        reader.feed(encode_reply(reply, 2))
+        return reader.gets()
 
 
 def keys_of(machine, databases):
@@ -61,6 +66,8 @@ def test_all_types_in_all_sizes():
 
     keys = keys_in(records)
     assert keys == keys_of(server.machine, DATABASES)
+    exported = io.BytesIO(b"".join(json_lines.lines_of(records)))
+    assert keys_in(json_lines.read_records(exported)) == keys
     assert list(keys[0, b"ordered"].value) == [b"z", b"a", b"m"]
     others = [record for record in records if not isinstance(record, KeyRecord)]
     assert others == [ScriptRecord(b"return 1"), LibraryRecord(LIBRARY)]

@@ -6,6 +6,7 @@ This module knows no command by its name: see `node.commands` and `node.traits`.
 
 from functools import partial
 
+from quorate.kv.commands.dumps.restore import RESTORE
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
@@ -14,7 +15,7 @@ from quorate.node.backups import Backups
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.long_requests import RequestJob
+from quorate.node.connections.long_requests import NeedsJobError, RequestJob
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.reply_estimates import estimated_bytes
 from quorate.node.connections.request_sizes import MANY_ARGUMENTS, pending_bytes
@@ -114,7 +115,8 @@ class Dispatcher:
         self._backups.forget(connection)
         self.shedding.forget(connection.id)
         if connection.id in self._long_requests:
-            self._long_requests.pop(connection.id).cancel()
+            self._long_requests[connection.id].cancel()
+            self._end_job(connection)
         self._monitors.remove(connection)
         self._gateway.trackers.stop(connection)
         if connection.running[Write] and not connection.state.muted_requests:
@@ -127,10 +129,14 @@ class Dispatcher:
         while connection.unread and not connection.is_full:
             arguments = connection.unread.popleft()
             try:
-                if len(arguments) <= MANY_ARGUMENTS:
+                if len(arguments) <= MANY_ARGUMENTS and connection.state.job is None:
                     self._read_request(connection, arguments, now)
                 else:
                     self._read_long_request(connection, arguments, now)
+            except NeedsJobError:
+                self._add_job(connection, arguments, now)
+                connection.unread.appendleft(arguments)
+                continue
             except CommandError as error:
                 connection.refuse(encode_error(error.code, error.text), self._name_of(arguments))
                 self._authorizer.count_refusal(connection, now)
@@ -149,6 +155,9 @@ class Dispatcher:
                 state.muted_requests -= 1
             if state.tracker is not None:
                 state.tracker.end_command(is_in_transaction=state.transactions.queue is not None)
+        self._end_reading(connection, now)
+
+    def _end_reading(self, connection: Connection, now: int) -> None:
         if self._monitors.count:
             self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
@@ -178,22 +187,28 @@ class Dispatcher:
             if is_large and self._logins.is_unauthenticated(connection.state):
                 connection.final_reply = _TOO_LARGE_WITHOUT_LOGIN
 
+    def _add_job(self, connection: Connection, arguments: Arguments, now: int) -> RequestJob:
+        job = partial(self._read_request, connection, arguments, now)
+        request = RequestJob(job, arguments, self._memory, self._replica.jobs.timer)
+        self._long_requests[connection.id] = connection.state.job = request
+        return request
+
+    def _end_job(self, connection: Connection) -> None:
+        del self._long_requests[connection.id]
+        connection.state.job = None
+
     def _read_long_request(self, connection: Connection, arguments: Arguments, now: int) -> None:
         """Does the next part of `_read_request`; the rest waits for the next turn."""
-        request = self._long_requests.get(connection.id)
-        if request is None:
-            job = partial(self._read_request, connection, arguments, now)
-            request = RequestJob(job, len(arguments), self._replica.jobs.timer)
-            self._long_requests[connection.id] = request
+        request = connection.state.job or self._add_job(connection, arguments, now)
         begins_slice, self._slice_began_at = now != self._slice_began_at, now
         try:
             if not request.advance(begins_slice=begins_slice):
                 self._waits.begin(connection, Wait(WaitReason.TURN, now))
                 return
         except CommandError:
-            del self._long_requests[connection.id]
+            self._end_job(connection)
             raise
-        del self._long_requests[connection.id]
+        self._end_job(connection)
         if request.begin is not None:
             request.begin(now=now)
 
@@ -284,8 +299,10 @@ class Dispatcher:
         barrier: Barrier | None = None,
     ) -> None:
         """Begins a request that needs other nodes. A long one begins when its parsing job ends."""
-        if self._long_requests and connection.id in self._long_requests:
-            self._long_requests[connection.id].begin = partial(
+        job = connection.state.job
+        if job is not None:
+            size += job.grown_bytes
+            job.begin = partial(
                 self._begin, connection, command, arguments, request, size, barrier=barrier
             )
             return
@@ -343,8 +360,18 @@ class Dispatcher:
         except CommandError:
             state.transactions.abort()
             raise
-        if self._authorizer.admits(connection, command, arguments, now):
-            if self._monitors.count:
-                self._show(connection, command, arguments, now)
-            state.transactions.add(state.database, command, arguments, size)
-            connection.answer(QUEUED)
+        if not self._authorizer.admits(connection, command, arguments, now):
+            return
+        logged = arguments
+        if command is RESTORE:
+            try:
+                logged = self._parser.decode_payload(arguments, state)
+                size = pending_bytes(logged)
+                check_queued(self._parser, command, arguments, state, size)
+            except CommandError:
+                state.transactions.abort()
+                raise
+        if self._monitors.count:
+            self._show(connection, command, arguments, now)
+        state.transactions.add(state.database, command, logged, size)
+        connection.answer(QUEUED)

@@ -5,27 +5,30 @@ has to hold all of it.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Protocol, TypeVar
+from typing import TypedDict
 
 import msgspec
 
-MemberT = TypeVar("MemberT")
-
-PART_MEMBERS = 1_000
-PART_BYTES = 256 * 1024
-"""A record of a collection ends with the member that reaches one of these two limits."""
+from quorate.rdb.values import (
+    HashValue,
+    ListValue,
+    MemberT,
+    RdbValue,
+    SetValue,
+    SortedSetValue,
+    StreamItem,
+    StreamValue,
+    StringValue,
+    UnsupportedValue,
+    field_bytes,
+    item_bytes,
+    parts_of,
+    scored_bytes,
+)
 
 
 class SourceError(Exception):
     """A source cannot be read; the message says where, why, and what to do."""
-
-
-class ByteStream(Protocol):
-    """What a source is read from: a file, a pipe or a socket."""
-
-    def read(self, size: int, /) -> bytes:
-        """Up to `size` bytes; none only at the end."""
-        ...
 
 
 class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -75,8 +78,14 @@ class HashRecord(KeyRecord, frozen=True, kw_only=True):
     field_deadlines_ms: dict[bytes, int] = {}
 
 
+class StreamRecord(KeyRecord, frozen=True, kw_only=True):
+    """The next items of a stream, in the order of `StreamValue`."""
+
+    items: list[StreamItem]
+
+
 class UnsupportedRecord(KeyRecord, frozen=True, kw_only=True):
-    """A key of a type that Quorate does not have, such as `stream` or that of a module."""
+    """A key of a type that Quorate does not have, such as that of a module."""
 
     type_name: str
 
@@ -99,76 +108,59 @@ Record = (
     | SetRecord
     | SortedSetRecord
     | HashRecord
+    | StreamRecord
     | UnsupportedRecord
     | LibraryRecord
     | ScriptRecord
 )
 
-Field = tuple[bytes, bytes, int | None]
-"""A field of a hash, its value, and its deadline in milliseconds since 1970."""
+
+def value_records(head: KeyRecord, value: RdbValue) -> Iterator[Record]:
+    """Splits a value into records; an empty collection has none. `head` describes the first."""
+    match value:
+        case StringValue(data):
+            yield StringRecord(**_common(head), value=data)
+        case ListValue(elements):
+            for common, strings in _parts(head, elements, len):
+                yield ListRecord(**common, elements=strings)
+        case SetValue(members):
+            for common, strings in _parts(head, members, len):
+                yield SetRecord(**common, members=strings)
+        case SortedSetValue(scored):
+            for common, pairs in _parts(head, scored, scored_bytes):
+                yield SortedSetRecord(**common, members=pairs)
+        case HashValue(fields):
+            for common, part in _parts(head, fields, field_bytes):
+                yield HashRecord(
+                    **common,
+                    fields=[(field, content) for field, content, _ in part],
+                    field_deadlines_ms={field: ms for field, _, ms in part if ms is not None},
+                )
+        case StreamValue(items):
+            for common, some in _parts(head, items, item_bytes):
+                yield StreamRecord(**common, items=some)
+        case UnsupportedValue(type_name):
+            yield UnsupportedRecord(**_common(head), type_name=type_name)
 
 
-def list_records(head: KeyRecord, elements: Iterable[bytes]) -> Iterator[ListRecord]:
-    """Splits a list into records; an empty one has none. `head` describes the first."""
-    for part, is_first in _parts(head, elements, len):
-        yield ListRecord(
-            database=head.database,
-            key=head.key,
-            deadline_ms=head.deadline_ms,
-            is_first=is_first,
-            elements=part,
-        )
+class _Common(TypedDict):
+    """The attributes of `KeyRecord`."""
+
+    database: int
+    key: bytes
+    deadline_ms: int | None
+    is_first: bool
 
 
-def set_records(head: KeyRecord, members: Iterable[bytes]) -> Iterator[SetRecord]:
-    """Splits a set into records; an empty one has none. `head` describes the first."""
-    for part, is_first in _parts(head, members, len):
-        yield SetRecord(
-            database=head.database,
-            key=head.key,
-            deadline_ms=head.deadline_ms,
-            is_first=is_first,
-            members=part,
-        )
-
-
-def sorted_set_records(
-    head: KeyRecord, members: Iterable[tuple[bytes, float]]
-) -> Iterator[SortedSetRecord]:
-    """Splits a sorted set into records; an empty one has none. `head` describes the first."""
-    for part, is_first in _parts(head, members, lambda member: len(member[0])):
-        yield SortedSetRecord(
-            database=head.database,
-            key=head.key,
-            deadline_ms=head.deadline_ms,
-            is_first=is_first,
-            members=part,
-        )
-
-
-def hash_records(head: KeyRecord, fields: Iterable[Field]) -> Iterator[HashRecord]:
-    """Splits a hash into records; an empty one has none. `head` describes the first."""
-    for part, is_first in _parts(head, fields, lambda field: len(field[0]) + len(field[1])):
-        yield HashRecord(
-            database=head.database,
-            key=head.key,
-            deadline_ms=head.deadline_ms,
-            is_first=is_first,
-            fields=[(field, value) for field, value, _ in part],
-            field_deadlines_ms={field: at_ms for field, _, at_ms in part if at_ms is not None},
-        )
+def _common(head: KeyRecord, part: int = 0) -> _Common:
+    is_first = head.is_first and part == 0
+    return _Common(
+        database=head.database, key=head.key, deadline_ms=head.deadline_ms, is_first=is_first
+    )
 
 
 def _parts(
     head: KeyRecord, members: Iterable[MemberT], size_of: Callable[[MemberT], int]
-) -> Iterator[tuple[list[MemberT], bool]]:
-    part: list[MemberT] = []
-    size, is_first = 0, head.is_first
-    for member in members:
-        part.append(member)
-        size += size_of(member)
-        if len(part) == PART_MEMBERS or size >= PART_BYTES:
-            yield part, is_first
-            part, size, is_first = [], 0, False
-    if part:
-        yield part, is_first
+) -> Iterator[tuple[_Common, list[MemberT]]]:
+    for number, part in enumerate(parts_of(members, size_of)):
+        yield _common(head, number), part

@@ -1,7 +1,7 @@
 """The keys, libraries and scripts in a snapshot, as records, without restoring the whole of it.
 
-One section is in memory at a time, and one whole hash: the deadlines of its fields follow all its
-fields. Users, sessions and `maxmemory` are skipped.
+One section is in memory at a time, one whole hash (the deadlines of its fields follow all its
+fields), or the groups of one stream. Users, sessions and `maxmemory` are skipped.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -10,6 +10,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
+from quorate.kv.commands.dumps.stream_items import entry_items, items_after_entries
 from quorate.kv.data.clock import shifted
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.hash_value import Hash
@@ -18,22 +19,30 @@ from quorate.kv.data.list_value import List
 from quorate.kv.data.script_store import Library
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.streams.ids import MIN_ID
+from quorate.kv.data.streams.stream import Stream
 from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
 from quorate.kv.old_levels import level1
 from quorate.protocol.levels import Since
+from quorate.rdb.values import (
+    CollectionValue,
+    Field,
+    HashValue,
+    ListValue,
+    SetValue,
+    SortedSetValue,
+    StreamItem,
+    StreamValue,
+)
 from quorate.replica.records import StateSection
 from quorate.transfer.records import (
-    Field,
     KeyRecord,
     LibraryRecord,
     Record,
     ScriptRecord,
     SourceError,
     StringRecord,
-    hash_records,
-    list_records,
-    set_records,
-    sorted_set_records,
+    value_records,
 )
 from quorate.wire.announcement import LEVELS
 
@@ -130,18 +139,25 @@ def _collection_records(parts: Iterator[_Part]) -> Iterator[Record]:
     contents = chain([content], (part.content for part in parts))
     if is_string_part(content):
         return iter([_string_record(head, contents)])
-    kind = kind_of(content)
+    return value_records(head, _collection(kind_of(content), contents, time_ms, shift_ms))
+
+
+def _collection(
+    kind: type[Collection], contents: Iterable[object], time_ms: int, shift_ms: int
+) -> CollectionValue:
     if kind is List:
         lists = (_restored(List, [each]) for each in contents)
-        return list_records(head, chain.from_iterable(x.from_end(is_left=True) for x in lists))
+        return ListValue(chain.from_iterable(x.from_end(is_left=True) for x in lists))
     if kind is Set:
         sets = (_restored(Set, [each]) for each in contents)
-        return set_records(head, chain.from_iterable(each.names() for each in sets))
+        return SetValue(chain.from_iterable(each.names() for each in sets))
     if kind is SortedSet:
         sorted_sets = (_restored(SortedSet, [each]) for each in contents)
         scores = ((member, each.score(member)) for each in sorted_sets for member in each.names())
-        return sorted_set_records(head, scores)
-    return hash_records(head, _fields(_restored(Hash, contents), time_ms, shift_ms))
+        return SortedSetValue(scores)
+    if kind is Stream:
+        return StreamValue(_stream_items(contents, shift_ms))
+    return HashValue(_fields(_restored(Hash, contents), time_ms, shift_ms))
 
 
 def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
@@ -168,3 +184,16 @@ def _fields(fields: Hash, time_ms: int, shift_ms: int) -> Iterator[Field]:
         if value is not None:
             deadline_ms = fields.deadline(field)
             yield field, value, None if deadline_ms is None else shifted(deadline_ms, shift_ms)
+
+
+def _stream_items(parts: Iterable[object], shift_ms: int) -> Iterator[StreamItem]:
+    """The groups begin in the last part with entries, so earlier parts need not be kept."""
+    rest = Stream()
+    for part in parts:
+        piece = _restored(Stream, [part])
+        if piece.first_id == MIN_ID:
+            rest.restore(part)
+        else:
+            yield from entry_items(piece)
+            rest = piece
+    yield from items_after_entries(rest, shift_ms)

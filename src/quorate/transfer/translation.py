@@ -37,11 +37,12 @@ _REPEATED = frozenset(
     SUNIONSTORE UNLINK ZADD ZDIFFSTORE ZINCRBY ZPOPMAX ZPOPMIN ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE
     """.split()
 )
-_KEY_POSITIONS = dict.fromkeys(
-    b"HSETEX RESTORE RESTORE-ASKING XACK XADD XCLAIM XDEL XSETID XTRIM".split(), 1
-) | {b"XGROUP": 2}
-"""Key positions of common commands that Quorate lacks. For other commands the source is asked."""
+ON_STREAMS = frozenset(b"XACK XADD XCLAIM XDEL XGROUP XSETID XTRIM".split())
+"""All changes of a stream are sent as these, with exact ids, lengths and times."""
 _CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
+_IGNORED_OF_STREAMS = {b"NOMKSTREAM": 1, b"KEEPREF": 1, b"LIMIT": 2, b"IDMPAUTO": 2, b"IDMP": 3}
+"""The options of `XADD` and `XTRIM` that change nothing in a replica's entries, by their words."""
+_MAX_OPTION_WORDS = 8
 
 
 def size_of(arguments: Words) -> int:
@@ -58,13 +59,31 @@ def translate(words: Words) -> list[Words] | None:
         return None
     if words[0] in _REPEATED:
         return [words]
+    if words[0] in ON_STREAMS:
+        return _on_stream(words)
     match words:
         case [b"SET", key, value, *options]:
-            match _without_conditions(options):
-                case ([] | [b"KEEPTTL"] | [b"PXAT", _]) as rest:
-                    return [[b"SET", key, value, *rest]]
+            return _set([key, value], options)
+        case [b"MSETEX", count, *rest] if count.isdigit():
+            return _set(rest[: 2 * int(count)], rest[2 * int(count) :])
+        case [b"DELEX" | b"DELIFEQ", key, *_]:
+            return [[b"DEL", key]]
         case [b"PEXPIREAT", key, deadline, *_]:
             return [[b"PEXPIREAT", key, deadline]]
+    return _on_hash(words)
+
+
+def _set(pairs: Words, options: Words) -> list[Words] | None:
+    match _without_conditions(options):
+        case ([] | [b"KEEPTTL"] | [b"PXAT", _]) as rest:
+            return [[b"SET", *pairs[at : at + 2], *rest] for at in range(0, len(pairs), 2)]
+    return None
+
+
+def _on_hash(words: Words) -> list[Words] | None:
+    match words:
+        case [b"HGETDEL", key, marker, _, *fields] if marker.upper() == b"FIELDS":
+            return [[b"HDEL", key, *fields]]
         case [b"HSETNX", *arguments]:
             return [[b"HSET", *arguments]]
         case [b"HPEXPIREAT", key, deadline, marker, _, *fields] if marker.upper() == b"FIELDS":
@@ -72,10 +91,37 @@ def translate(words: Words) -> list[Words] | None:
         case [b"HPEXPIREAT", key, deadline, _, marker, b"1", field] if marker.upper() == b"FIELDS":
             # With several fields, some releases also send those that did not meet the condition.
             return [expire_fields(key, deadline, [field])]
-        case [b"HSETEX", key, unit, deadline, marker, _, *pairs]:
-            if (unit.upper(), marker.upper()) == (b"PXAT", b"FIELDS"):
-                return [[b"HSET", key, *pairs], expire_fields(key, deadline, pairs[::2])]
+        case [b"HSETEX", key, *rest] if b"FIELDS" in map(bytes.upper, rest[:_MAX_OPTION_WORDS]):
+            options, pairs = split_at_fields(rest)
+            match _without_conditions(options):
+                case []:
+                    return [[b"HSET", key, *pairs]]
+                case [b"PXAT", deadline]:
+                    return [[b"HSET", key, *pairs], expire_fields(key, deadline, pairs[::2])]
     return None
+
+
+def split_at_fields(arguments: Words) -> tuple[Words, Words]:
+    """Returns the words before `FIELDS count` and those after it, or raises `ValueError`."""
+    marker = [word.upper() for word in arguments[:_MAX_OPTION_WORDS]].index(b"FIELDS")
+    return arguments[:marker], arguments[marker + 2 :]
+
+
+def _on_stream(words: Words) -> list[Words] | None:
+    """Redis makes `~` exact in what it sends, but leaves `LIMIT`, which replicas ignore."""
+    if words[0] not in {b"XADD", b"XTRIM"}:
+        return [words]
+    kept, at = words[:2], 2
+    while at < len(words) and words[at].isalpha():  # an id is not
+        option = words[at].upper()
+        if option in {b"MAXLEN", b"MINID"} and words[at + 1 : at + 2] != [b"~"]:
+            end = at + 2 + (words[at + 1 : at + 2] == [b"="])
+            kept, at = kept + words[at:end], end
+        elif option in _IGNORED_OF_STREAMS:
+            at += _IGNORED_OF_STREAMS[option]
+        else:
+            return None
+    return [kept + words[at:]]
 
 
 def _without_conditions(options: Words) -> Words:
@@ -101,8 +147,8 @@ def keys_of(database: int, arguments: Words) -> tuple[list[Key], list[Key]] | No
         options = [word.upper() for word in arguments[3:]]
         named = [int(options[n + 1]) for n, word in enumerate(options) if word == b"DB"]
         return [([database, *named][-1], arguments[2])], [(database, arguments[1])]
-    if name in _KEY_POSITIONS:
-        return [(database, arguments[_KEY_POSITIONS[name]])], []
+    if name == b"RESTORE-ASKING":
+        return [(database, arguments[1])], []
     if name not in DATA_COMMANDS:
         return None
     used = DATA_COMMANDS[name].used_keys(arguments)

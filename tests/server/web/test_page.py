@@ -86,6 +86,14 @@ def test_looking(browser, single, port):
     browser.click("button", "Show more")
     browser.find("tr:last-child", "149")
 
+    client.xadd("orders", {MARKUP: "tea"}, id="5-1")
+    client.xgroup_create("orders", "packers", 0)
+    client.xreadgroup("packers", "ann", {"orders": ">"})
+    browser.driver.get(f"http://{port.address}/#keys?key=orders")
+    browser.find("h3", "packers")
+    browser.find("tr", "ann 1")
+    browser.find("tr", f"{MARKUP} tea")
+
     browser.emulate(width=360, height=700)
     for section, text in (("Overview", "Memory"), ("Members", "leader"), ("Slow", "Took")):
         browser.click("nav a", section)

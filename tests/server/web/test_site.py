@@ -101,6 +101,20 @@ def test_collections_come_in_parts(port, client):
     assert rows_of(port, b"zset") == [(member, b"1.5") for member in members]
 
 
+def test_stream_comes_with_its_groups_and_the_newest_entry_first(port, client):
+    with client.pipeline() as pipeline:
+        for number in range(1, 151):
+            pipeline.xadd("stream", {"n": number}, id=f"{number}-0")
+        pipeline.xgroup_create("stream", "workers", 0)
+        pipeline.xreadgroup("workers", "ann", {"stream": ">"}, count=2).execute()
+    first = port.call("key", key=b"stream").json()
+    rest = port.call("key", key=b"stream", cursor=first["cursor"]).json()
+    ids = [row["id"] for row in first["rows"] + rest["rows"]]
+    assert (ids, rest["cursor"]) == ([f"{number}-0" for number in range(150, 0, -1)], "0")
+    (group,) = first["groups"]
+    assert (group["pending"], group["lag"], group["consumers"][0]["pending"]) == (2, 148, 2)
+
+
 def test_large_values_are_cut(port, client):
     longest_key = b"k" * 64 * 1024
     client.set(longest_key, bytes(1_000_000))

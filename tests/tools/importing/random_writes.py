@@ -34,6 +34,12 @@ ZUNIONSTORE $z 3 $z $z $e WEIGHTS $f $f $f; ZINTERSTORE $z 2 $z $z AGGREGATE MAX
 GEOADD $g $f $f $m; GEOSEARCHSTORE $z $g FROMLONLAT 0 0 BYRADIUS 900 km STOREDIST
 GEORADIUS $g 0 0 500 km STORE $g; GEORADIUSBYMEMBER $g $m 500 km STOREDIST $z
 PFADD $p $v $v; PFCOUNT $p; PFCOUNT $p $p; PFMERGE $p $p $p
+XADD $q * $m $v; XADD $q MAXLEN ~ 3 LIMIT 200 * $m $n; XADD $q NOMKSTREAM MAXLEN 6 * a $v
+XADD $q $i-* a b; XTRIM $q MINID ~ $i; XTRIM $q MAXLEN 4; XDEL $q $i-0 $i-0; XSETID $q $i
+XGROUP CREATE $q $d 0 MKSTREAM; XGROUP CREATE $q 0 0 MKSTREAM; XGROUP SETID $q $d 0
+XGROUP DESTROY $q 1; XGROUP CREATECONSUMER $q $d $m; XGROUP DELCONSUMER $q $d $m; XACK $q $d $i-0
+XREADGROUP GROUP 0 $m COUNT 2 STREAMS $q >; XREADGROUP GROUP $d $m NOACK STREAMS $q >
+XAUTOCLAIM $q $d $m 0 0 COUNT 2; XCLAIM $q $d $m 0 $i-0 $i-0 FORCE
 DEL $k; UNLINK $k $k; RENAME $k $k; RENAMENX $k $k; COPY $k $k; COPY $k $k DB $d REPLACE; MOVE $k $d
 PEXPIRE $k $t; PEXPIRE $k $t GT; PEXPIRE $k $t LT; EXPIRE $k 3000 NX; EXPIRE $k -1; PERSIST $k
 SELECT $d; PUBLISH news $v; EVAL $script 2 $l $s
@@ -41,7 +47,7 @@ SELECT $d; PUBLISH news $v; EVAL $script 2 $l $s
 _COMMON = [each.split() for each in re.split(r"[;\n]", TEMPLATES) if each.strip()]
 _RARE = [["SWAPDB", "$d", "$d"]] * 4 + [["FLUSHDB"]]
 _SCRIPT = "redis.pcall('rpush', KEYS[1], redis.call('time')[2]) redis.pcall('incr', KEYS[2])"
-_KINDS = "slehzgp"
+_KINDS = "slehzgpq"
 
 
 class RandomWrites:
@@ -88,4 +94,6 @@ class RandomWrites:
                 return rng.choice([rng.randint(1, 20), rng.randint(100_000, 110_000), 3_600_000])
             case "$script":
                 return _SCRIPT
+        if word.startswith("$i-"):
+            return f"{rng.randrange(1, 9)}{word[2:]}"
         return f"{word[1]}{rng.randrange(8)}" if word.startswith("$") else word

@@ -17,7 +17,7 @@ import pytest
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import Lines
-from tests.transfer.contents import keys_of_server
+from tests.transfer.contents import keys_of_server, replicated_part
 
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.net.local_ports import free_ports
@@ -48,8 +48,11 @@ class Client(Connection):
         assert not isinstance(reply, ErrorReply), reply
         return reply
 
-    def contents(self):
-        """Returns all keys, read by code that the import does not use."""
+    def contents(self, *, is_exact=False):
+        """Returns all keys, read by code that the import does not use.
+
+        Unless `is_exact`, a stream has only what Redis replicates.
+        """
         probe = self.call("HPEXPIRETIME", "missing", "FIELDS", 1, "field")
 
         # A source still lists a hash whose fields have all expired, until it frees them.
@@ -57,6 +60,9 @@ class Client(Connection):
             return [] if words[-2:] == ("FIELDS", 0) else self.must(*words)
 
         keys = keys_of_server(execute, range(16), has_field_deadlines=probe == [-2])
+        for name, key in keys.items():
+            if key.type == "stream" and not is_exact:
+                keys[name] = key._replace(value=replicated_part(key.value))
         return {name: key for name, key in keys.items() if key.value != {}}
 
     def info(self, name):

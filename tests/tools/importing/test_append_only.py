@@ -172,7 +172,7 @@ def test_unfinished_transaction_is_left_out_with_a_warning(target, tmp_path):
     [
         (commands("SET a 1")[:-1], "is not the last"),
         (commands("SET a 1") + b"\0\0" + commands("SET b 1"), "damaged behind byte 27"),
-        (commands("XADD s 1-1 a b; RENAME s t"), "'t' cannot be imported"),
+        (commands("XADD s DELREF 1-1 a b; RENAME s t"), "'t' cannot be imported"),
         (commands("JSON.SET j . 1"), "the command 'JSON.SET' cannot be imported"),
         (commands(f"SET {'k' * 1001} 1"), "--max-key-bytes"),
         (commands("EVAL return 0"), "scripts instead of what they write"),
@@ -186,10 +186,10 @@ def test_files_are_checked_before_anything_is_written(target, tmp_path, first, t
 
 
 def test_only_what_is_unsupported_at_the_end_counts(target, tmp_path):
-    gone = f"XADD s 1-1 a b; DEL s; SET s 1; SET {'k' * 1001} 1; DEL {'k' * 1001}"
+    gone = f"XADD s DELREF 1-1 a b; DEL s; SET s 1; SET {'k' * 1001} 1; DEL {'k' * 1001}"
     gone += "; SELECT 17; SET far 1; FLUSHDB"
     assert succeeds(target, folder_with(tmp_path, commands(gone))) == ""
-    kept = "XADD x 1-1 a b; COPY x balance REPLACE; SET m 1; MOVE m 17"
+    kept = "XADD x DELREF 1-1 a b; COPY x balance REPLACE; SET m 1; MOVE m 17"
     folder = folder_with(tmp_path, commands(gone), commands(kept))
     assert succeeds(target, folder, "--replace", "--skip-unsupported").count("skipped") == 3
     assert target.must("KEYS", "*") == [b"s"]

@@ -3,9 +3,11 @@
 import contextlib
 import signal
 import subprocess
+import sys
 import threading
 
 import pytest
+from tests.support.cluster import QUICK_ELECTION, Cluster
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE
 from tests.tools.importing.sources import (
@@ -19,10 +21,17 @@ from tests.tools.importing.sources import (
 
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
+from quorate.transfer.loading import NO_STREAMS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SERVE_OPTIONS = ("--max-key-bytes", "1000")
+AT_LEVEL_6 = """
+from quorate.wire import announcement
+announcement.LEVELS = announcement.Levels(1, 6)
+from quorate.cli.main import main
+main()
+"""
 AT_ONCE = ("--switch", "--pause-source", 600)
 
 
@@ -170,25 +179,27 @@ def test_comparison_names_differences(source, target):
     source.must("SET", "the pause has ended", 1)
 
 
-def test_stream_ends_the_import_or_is_skipped(source, target):
-    with Import(source.url, target.servers) as running:
-        running.await_caught_up()
-        source.must("XADD", "events", "*", "a", 1)
-        assert (
-            "'events' cannot be imported: Quorate does not have the type stream" in running.error()
-        )
-    with Import(source.url, target.servers) as running:
-        assert running.error().endswith("Nothing was written")
-    with Import(source.url, target.servers, "--skip-unsupported") as running:
-        running.await_caught_up()
-        for words in ("XADD events * a 2", "SET was 1", "COPY events was REPLACE", "SET k 1"):
-            source.must(*words.split())
-        source.must("SET", "k" * 1001, 1)
-        source.must("WAIT", 1, 0)
-        source.must("RENAME", "k" * 1001, "short")
-        running.switch()
-        assert "skipped: 3" in running.lines.wait_for("skipped: ")
-    assert sorted(target.must("KEYS", "*")) == [b"k", b"short"]
+def test_stream_ends_the_import_or_is_skipped_before_level_7(source, tmp_path):
+    options, program = (*QUICK_ELECTION, *SERVE_OPTIONS), (sys.executable, "-P", "-c", AT_LEVEL_6)
+    with Cluster(tmp_path, nodes=1, serve_options=options, program=program) as cluster:
+        cluster.start()
+        with Import(source.url, cluster.servers) as running:
+            running.await_caught_up()
+            source.must("XADD", "events", "*", "a", 1)
+            assert f"'events' cannot be imported: {NO_STREAMS}" in running.error()
+        with Import(source.url, cluster.servers) as running:
+            assert running.error().endswith("Nothing was written")
+        with Import(source.url, cluster.servers, "--skip-unsupported") as running:
+            running.await_caught_up()
+            for words in ("XADD events * a 2", "SET was 1", "COPY events was REPLACE", "SET k 1"):
+                source.must(*words.split())
+            source.must("SET", "k" * 1001, 1)
+            source.must("WAIT", 1, 0)
+            source.must("RENAME", "k" * 1001, "short")
+            running.switch()
+            assert "skipped: 3" in running.lines.wait_for("skipped: ")
+        with Client(cluster.address(1)) as target:
+            assert sorted(target.must("KEYS", "*")) == [b"k", b"short"]
 
 
 def test_libraries_follow_and_high_databases_are_named(target):

@@ -88,6 +88,26 @@ def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(comman
     assert keys_of(4, words(command))[0] == [(4, b"k")]
 
 
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("XADD s NOMKSTREAM MAXLEN = 5 limit 9 1-1 LIMIT 2", "XADD s MAXLEN = 5 1-1 LIMIT 2"),
+        ("XADD s KEEPREF IDMP p i minid 4 5-1 a b", "XADD s minid 4 5-1 a b"),
+        ("XTRIM s MINID = 4-0 LIMIT 9", "XTRIM s MINID = 4-0"),
+        ("XTRIM s MAXLEN ~ 4", ""),
+        ("XTRIM s MAXLEN 4 ACKED", ""),
+        ("MSETEX 2 a 1 b 2 NX PXAT 5", "SET a 1 PXAT 5; SET b 2 PXAT 5"),
+        ("DELEX k IFEQ v", "DEL k"),
+        ("HGETDEL h FIELDS 2 a b", "HDEL h a b"),
+        ("HSETEX h FNX FIELDS 1 a 1", "HSET h a 1"),
+        ("HSETEX h FXX PXAT 5 FIELDS 1 a 1", "HSET h a 1; HPEXPIREAT h 5 FIELDS 1 a"),
+        ("HSETEX h KEEPTTL FIELDS 1 a 1", ""),
+    ],
+)
+def test_command_becomes_plain_ones_or_none(command, expected):
+    assert b"; ".join(map(b" ".join, translate(words(command)) or [])).decode() == expected
+
+
 def test_spool_keeps_the_order_across_its_files_and_has_a_limit(tmp_path):
     piece = bytes(range(251)) * 20_000
     with contextlib.closing(ChangeSpool(tmp_path, 2 * len(piece))) as spool:

@@ -51,7 +51,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option(
     "--skip-unsupported",
     is_flag=True,
-    help="Report and skip unsupported data, such as streams, instead of failing.",
+    help="Report and skip unsupported data, such as module types, instead of failing.",
 )
 @click.option(
     "--single-file",

@@ -1,6 +1,9 @@
-"""The commands on keys and their values, by name in capitals. Scripts can call all of them."""
+"""The commands on keys and their values, by name in capitals."""
 
 from quorate.kv.commands.blocking_pops import BLOCKING_LISTS, BLOCKING_SORTED_SETS
+from quorate.kv.commands.dumps.dump import DUMPING
+from quorate.kv.commands.dumps.restore import RESTORING
+from quorate.kv.commands.dumps.stream_loading import STREAM_LOADING
 from quorate.kv.commands.expiry import EXPIRY
 from quorate.kv.commands.field_expiry import FIELD_EXPIRY
 from quorate.kv.commands.field_updates import FIELD_UPDATES
@@ -64,6 +67,9 @@ DATA_FAMILIES = (
     SORTING,
     KEYS,
     EXPIRY,
+    DUMPING,
+    RESTORING,
+    STREAM_LOADING,
     INSPECTION,
     MESSAGES,
 )

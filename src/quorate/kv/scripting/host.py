@@ -55,13 +55,16 @@ _FORBIDDEN: Final = frozenset(
 The script can store that error, so a further name needs a new level. That is why the list does not
 follow from the flag `noscript`: a new node command must not change what an entry does.
 """
-_FORBIDDEN_WITH_MESSAGES: Final = _FORBIDDEN | frozenset(
-    b"PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE".split()
+_SUBSCRIBING: Final = b"PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE"
+_FORBIDDEN_SINCE: Final = (
+    dict.fromkeys(_FORBIDDEN, 1)
+    | dict.fromkeys(_SUBSCRIBING.split(), Since.MESSAGES)
+    | {b"RESTORE": DATA_COMMANDS[b"RESTORE"].level}
 )
 _CALLABLE: Final = {
     name: command
     for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
-    if name not in _FORBIDDEN
+    if name not in _FORBIDDEN_SINCE
 }
 
 
@@ -185,8 +188,7 @@ class ScriptHost:
         return command if command is not None and command.level <= self._context.level else None
 
     def _is_forbidden(self, name: bytes) -> bool:
-        has_messages = self._context.level >= Since.MESSAGES
-        return name in (_FORBIDDEN_WITH_MESSAGES if has_messages else _FORBIDDEN)
+        return name in _FORBIDDEN_SINCE and _FORBIDDEN_SINCE[name] <= self._context.level
 
     def _check_permission(self, command: Command, arguments: list[bytes]) -> None:
         check = self._context.check_permission

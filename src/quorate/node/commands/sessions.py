@@ -19,6 +19,7 @@ from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.permissions import check_permission
 from quorate.node.commands.context import NodeContext
+from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.reply_estimates import (
     MAX_MEASURED_KEYS,
     answered_keys,
@@ -125,6 +126,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
     "QUORATE.BATCH session token seq length command [argument ...]",
     "write",
     "Commands of a session, in order and each at most once.",
+    Trait.SHOWN_IF_VALID,
     level=6,
     is_raw=True,
     admission=Admission(parts=_parts),
@@ -148,6 +150,10 @@ def batch(context: NodeContext) -> SessionOperation:
                 authorizer.check(context.connection, command, call, context.now)
             request = context.parse_inner(command, call, longest_argument(call))
         except CommandError as error:
+            if commands and isinstance(error, OutgrownError):
+                break  # it may fit into the next batch
+            if error.code == "NOTEXECUTED":
+                raise  # the client sends the batch again, under the same numbers
             errors[len(commands)] = encode_error(error.code, error.text)
             commands.append(b"")
             continue

@@ -113,7 +113,9 @@ def exec_(context: NodeContext) -> Write:
     watched, begin = _watched_in(context.arguments, database)
     calls = EncodedCalls()
     for call in _calls_in(context.parser, context.arguments, begin, database):
-        calls.add(database, call)
+        has_payload = call[0] == b"RESTORE"
+        logged = context.parser.decode_payload(call, context.state) if has_payload else call
+        calls.add(database, logged)
     return calls.write(context.state.user, watched)
 
 

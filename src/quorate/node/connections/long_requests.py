@@ -1,13 +1,28 @@
-"""Requests with very many arguments, which are checked and encoded over several turns.
+"""Requests that are checked and encoded over several turns: very many arguments, or a payload.
 
 The job reads only the request's arguments and its connection, never the data. The request begins
 after the job has ended, with the time of that later turn.
 """
 
 from collections.abc import Callable
+from typing import Final
 
+from quorate.kv.errors import CommandError
+from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.request_sizes import pending_bytes
 from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
+
+UNCHECKED_GROWTH_BYTES: Final = 64 * 1024
+"""A request may grow this much however full the node's memory for requests is."""
+
+
+class NeedsJobError(Exception):
+    """A request has turned out to be long. It has had no effect, and starts again as a job."""
+
+
+class OutgrownError(CommandError):
+    """A request with its decoded payloads is too large."""
 
 
 class RequestJob:
@@ -15,14 +30,44 @@ class RequestJob:
 
     Attributes:
         begin: set by the job, and called with `now` after it, to begin the request.
-        kept_bytes: a lower bound for the memory of the request.
+        grown_bytes: how much longer decoding has made the request; read-only.
     """
 
-    def __init__(self, job: Callable[[], None], arguments: int, timer: SliceTimer | None) -> None:
-        self.kept_bytes = ARGUMENT_BYTES * arguments
+    def __init__(
+        self,
+        job: Callable[[], None],
+        arguments: list[bytes],
+        memory: ClientMemory,
+        timer: SliceTimer | None,
+    ) -> None:
         self.begin: Callable[..., None] | None = None
+        self.grown_bytes = 0
         self._job = job
+        self._arguments = arguments
+        self._sent_bytes = 0  # computed on first use
+        self._memory = memory
         self._slicer = Slicer(timer)
+
+    @property
+    def kept_bytes(self) -> int:
+        """A lower bound for the memory of the request."""
+        return (self._sent_bytes or ARGUMENT_BYTES * len(self._arguments)) + self.grown_bytes
+
+    def grow(self, size: int) -> None:
+        """Counts bytes that decoding adds to the request, or removes. It may pause.
+
+        Raises:
+            OutgrownError: the request, or all requests together, would be too large.
+        """
+        self._sent_bytes = self._sent_bytes or pending_bytes(self._arguments)
+        self.grown_bytes += size
+        limit = self._memory.max_request_bytes
+        if size > 0 and self.kept_bytes > limit:
+            raise OutgrownError(f"decoded payload exceeds maximum allowed size ({limit} bytes)")
+        if self.grown_bytes > UNCHECKED_GROWTH_BYTES and self._memory.is_overdrawn:
+            raise OutgrownError(
+                "too many large payloads are being decoded; send it again", code="NOTEXECUTED"
+            )
 
     def advance(self, *, begins_slice: bool) -> bool:
         """Runs the next part of the job; returns whether it has ended. Exceptions pass through."""

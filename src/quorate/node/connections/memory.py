@@ -161,6 +161,17 @@ class ClientMemory:
         """Whether connections with unanswered requests should begin no further ones."""
         return self.pending_bytes >= self._limits.node_pending_bytes
 
+    @property
+    def max_request_bytes(self) -> int:
+        return self._limits.large_request.max_request_bytes
+
+    @property
+    def is_overdrawn(self) -> bool:
+        """Whether requests take more than their limits let in, as compressed payloads can."""
+        limits = self._limits
+        allowed = limits.node_pending_bytes + limits.node_incomplete_bytes + self.max_request_bytes
+        return self.pending_bytes + self._incomplete_bytes > allowed
+
     def set_incomplete(self, connection: int, size: int, now: int) -> None:
         """Notes how many bytes are kept of a request that has not arrived completely."""
         self._incomplete_bytes += size - self._incomplete.pop(connection, 0)

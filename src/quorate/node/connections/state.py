@@ -8,6 +8,7 @@ refused, until the client ends that state.
 
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
 from quorate.kv.errors import CommandError
+from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.tracker import Tracker
 from quorate.node.connections.transactions import TransactionState
 from quorate.wire.resp_reply import RespVersion
@@ -58,6 +59,7 @@ class ConnectionState:
         subscriptions: how many it has, by kind of topic; None until it subscribes.
         touches: whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`.
         tracker: None unless `CLIENT TRACKING` is on.
+        job: handles the current request, if that is long.
     """
 
     def __init__(self) -> None:
@@ -76,6 +78,7 @@ class ConnectionState:
         self.subscriptions: dict[bytes, int] | None = None
         self.touches = True
         self.tracker: Tracker | None = None
+        self.job: RequestJob | None = None
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""

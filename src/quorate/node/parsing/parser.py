@@ -8,6 +8,8 @@ from typing import Final
 
 import msgspec
 
+from quorate.kv.commands.dumps.plain import with_plain_value
+from quorate.kv.commands.dumps.restore import RESTORE
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.query import Query
@@ -15,6 +17,7 @@ from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.demand import Demand
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.connections.encoded_calls import encode_long_write
+from quorate.node.connections.long_requests import NeedsJobError
 from quorate.node.connections.reply_estimates import estimate_of_write
 from quorate.node.connections.request_sizes import PART_ARGUMENTS, longest_argument
 from quorate.node.connections.requests import Read, Write
@@ -126,6 +129,7 @@ class Parser:
 
         Raises:
             CommandError: the call is wrong.
+            NeedsJobError: see `decode_payload`.
         """
         is_plain = len(arguments) == command.syntax.plain_length
         if not is_plain:
@@ -146,6 +150,8 @@ class Parser:
             return Read(
                 query, may_take_long=command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
             )
+        if command is RESTORE:
+            arguments = self.decode_payload(arguments, state)
         if len(arguments) > UNFRAMED_ARGUMENTS:  # no session knows it by an earlier encoding
             encoded = encode_long_write(database, state.user, arguments)
         else:
@@ -154,6 +160,21 @@ class Parser:
             return Write(encoded)
         returned = estimate_of_write(command, arguments, database)
         return Write(encoded, returned, command.cost_keys(arguments))
+
+    def decode_payload(self, arguments: Arguments, state: ConnectionState) -> Arguments:
+        """Returns a call of `RESTORE` in the form of the log. It may pause.
+
+        A compressed payload may stand for 88 times its size, so even a short one needs a job.
+
+        Raises:
+            CommandError: the value is too large.
+            NeedsJobError: the request does not run as a job.
+        """
+        job = state.job
+        if job is None:
+            raise NeedsJobError
+        job.grow(-len(arguments[3]))
+        return with_plain_value(arguments, self._max_value_bytes, job.grow)
 
     def read(self, command: Command, arguments: Arguments, state: ConnectionState) -> Read:
         """Returns the read for a call that has been validated."""

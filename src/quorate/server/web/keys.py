@@ -2,8 +2,9 @@
 
 import re
 from collections import Counter
+from heapq import nlargest
 from http import HTTPStatus
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -21,6 +22,11 @@ SHOWN_ELEMENT_BYTES = 1024
 ELEMENTS_PER_CALL = 100
 ELEMENT_BYTES_PER_CALL = 1024 * 1024
 """Fewer elements are read if their mean size says that they would exceed this."""
+SHOWN_FIELDS = 32
+"""Of each entry of a stream."""
+SHOWN_GROUPS = 20
+SHOWN_CONSUMERS = 50
+"""Of each group."""
 _SEPARATOR = b":"
 _LENGTH_COMMANDS = {
     b"string": "STRLEN",
@@ -28,9 +34,12 @@ _LENGTH_COMMANDS = {
     b"hash": "HLEN",
     b"set": "SCARD",
     b"zset": "ZCARD",
+    b"stream": "XLEN",
 }
 
 _Cursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}\Z")]  # too large for JavaScript
+_ValueCursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}(-[0-9]{1,20})?\Z")]
+"""For a stream, the id of the last entry that was shown."""
 _Database = Annotated[int, msgspec.Meta(ge=0, le=15)]
 
 
@@ -44,7 +53,7 @@ class _Search(msgspec.Struct, forbid_unknown_fields=True):
 class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     key: bytes
     database: _Database = 0
-    cursor: _Cursor = "0"
+    cursor: _ValueCursor = "0"
 
 
 class _Excerpt(msgspec.Struct):
@@ -91,15 +100,19 @@ async def show_key(call: ApiCall) -> HttpResponse:
     length = await client.call(_LENGTH_COMMANDS[kind], key)
     memory = memory if isinstance(memory, int) else None  # the user may lack the permission
     count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
-    cursor, rows = await _read(client, kind, key, int(lookup.cursor), count=count, length=length)
+    if kind == b"stream":
+        content = await _read_stream(client, key, lookup.cursor, count)
+    else:
+        start = int(lookup.cursor) if lookup.cursor.isdigit() else 0  # it may have been a stream
+        cursor, rows = await _read(client, kind, key, start, count=count, length=length)
+        content = {"rows": rows, "cursor": str(cursor)}
     return json_response(
         {
             "type": kind.decode(),
             "ttl_ms": ttl_ms if isinstance(ttl_ms, int) else None,
             "memory": memory,
             "length": length,
-            "rows": rows,
-            "cursor": str(cursor),
+            **content,
         }
     )
 
@@ -127,8 +140,55 @@ async def _read(
             return int(cursor), _rows(found, 1)
 
 
+async def _read_stream(
+    client: NodeClient, key: bytes, cursor: str, count: int
+) -> dict[str, object]:
+    """Returns the entries before a cursor, the newest first, and the first groups."""
+    end = "+" if cursor == "0" else f"({cursor}"
+    entries = await client.call("XREVRANGE", key, end, "-", "COUNT", count + 1)
+    rows = [
+        {
+            "id": entry_id.decode(),
+            "fields": _rows(fields[: 2 * SHOWN_FIELDS], 2),
+            "field_count": len(fields) // 2,
+        }
+        for entry_id, fields in entries[:count]
+    ]
+    groups = await client.call("XINFO", "GROUPS", key)
+    return {
+        "rows": rows,
+        "cursor": rows[-1]["id"] if len(entries) > count else "0",
+        "groups": [await _group(client, key, _as_dict(each)) for each in groups[:SHOWN_GROUPS]],
+        "group_count": len(groups),
+    }
+
+
+async def _group(client: NodeClient, key: bytes, group: dict[bytes, Any]) -> dict[str, object]:
+    """Describes a group, and those of its consumers that have the most pending entries."""
+    consumers = map(_as_dict, await client.call("XINFO", "CONSUMERS", key, group[b"name"]))
+    return {
+        "name": _excerpt(group[b"name"]),
+        "last_id": group[b"last-delivered-id"].decode(),
+        "pending": group[b"pending"],
+        "lag": group[b"lag"],
+        "consumer_count": group[b"consumers"],
+        "consumers": [
+            {"name": _excerpt(each[b"name"]), "pending": each[b"pending"], "idle_ms": each[b"idle"]}
+            for each in nlargest(SHOWN_CONSUMERS, consumers, key=lambda each: each[b"pending"])
+        ],
+    }
+
+
+def _as_dict(flat: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def _excerpt(element: bytes) -> _Excerpt:
+    return _Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element))
+
+
 def _rows(elements: list[bytes], width: int) -> list[list[_Excerpt]]:
-    cells = [_Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element)) for element in elements]
+    cells = [*map(_excerpt, elements)]
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
 

@@ -154,7 +154,12 @@ class Comparison:
         heads = _read(side, database, [[command, name] for name in names for command in asked])
         kinds, deadlines = heads[::2], [ms if ms < 0 else start_ms + ms for ms in heads[1::2]]
         fields_cutoff_ms = cutoff_ms if self._source.has_field_deadlines else None
-        readings = [_reading(*each, fields_cutoff_ms) for each in zip(names, kinds, strict=True)]
+        readings = [
+            _stream(name, has_counters=self._source.has_dates)
+            if kind == b"stream"
+            else _reading(name, kind, fields_cutoff_ms)
+            for name, kind in zip(names, kinds, strict=True)
+        ]
         return [
             _Fingerprint(kind, value, ms) if value and not 0 <= ms <= cutoff_ms else _Fingerprint()
             for kind, value, ms in zip(
@@ -232,3 +237,42 @@ def _scanned(name: bytes, kind: bytes, cutoff_ms: int | None) -> _Reading:
                 total += _hash(field, value, ms) if ms == -1 or ms > (cutoff_ms or 0) else 0
         if cursor == b"0":
             return total
+
+
+def _stream(name: bytes, *, has_counters: bool) -> _Reading:
+    """Reads what Redis replicates of a stream.
+
+    That leaves out consumers without pending entries, and all times and counts of deliveries: a
+    consumer that reads its pending entries again changes them, and Redis sends nothing. The
+    counters of added and deleted entries came with Redis 7.
+    """
+    info = _as_dict((yield [b"XINFO", b"STREAM", name]))
+    counters = [b"entries-added", b"max-deleted-entry-id"] if has_counters else []
+    total = _hash(info[b"last-generated-id"], *(info[each] for each in counters))
+    total += yield from _entries([b"XRANGE", name], [b"COUNT"], lambda entry: entry)
+    for group in map(_as_dict, (yield [b"XINFO", b"GROUPS", name]) if info[b"groups"] else []):
+        total += _hash(group[b"name"], group[b"last-delivered-id"], group[b"pending"])
+        if group[b"pending"]:
+            pending = yield from _entries([b"XPENDING", name, group[b"name"]], [], lambda e: e[:2])
+            total += _hash(group[b"name"], pending)
+    return total
+
+
+def _entries(command: Words, before_count: Words, compared: Callable[[Any], object]) -> _Reading:
+    """Reads all pages of a range of ids."""
+    total, start, count = 0, b"-", PAGE_MEMBERS
+    while True:
+        page = yield [*command, start, b"+", *before_count, b"%d" % count]
+        total += sum(_hash(compared(entry)) for entry in page)
+        if len(page) < count:
+            return total
+        # Not `(id`, which Redis has only since 6.2.
+        time_ms, sequence = map(int, page[-1][0].split(b"-"))
+        following = (time_ms << 64 | sequence) + 1
+        if following == 2**128:
+            return total
+        start, count = b"%d-%d" % divmod(following, 2**64), 10 * PAGE_MEMBERS
+
+
+def _as_dict(flat: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))

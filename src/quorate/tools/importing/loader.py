@@ -36,7 +36,7 @@ def check(records: Iterable[Record], target: Target, omissions: Omissions, conso
             continue
         keys += record.is_first
         key = record.database, record.key
-        if (obstacle := obstacle_of(record)) is not None:
+        if (obstacle := obstacle_of(record, has_streams=target.has_streams)) is not None:
             obstacles += key != last
             first, last = first or (key, obstacle), key
             continue
@@ -111,7 +111,7 @@ class Loader:
             self._begin((record.database, record.key))
         if self._is_skipped:
             return
-        if (obstacle := obstacle_of(record)) is None:
+        if (obstacle := obstacle_of(record, has_streams=self._target.has_streams)) is None:
             self._queue(commands_for(record, may_exist=self._may_exist))
             return
         if not record.is_first:

@@ -19,7 +19,7 @@ RETRY_PAUSE_S = 0.2
 MAX_FETCH_BYTES = 8 * 1024 * 1024
 """Keys are fetched together while their memory in the source is below this."""
 
-_TYPES = frozenset(b"hash list none set string zset".split())
+_TYPES = frozenset(b"hash list none set stream string zset".split())
 _POSITION = [[b"INFO", b"replication"], [b"TIME"]]
 _ADVICE = {
     "NOAUTH": "give --source-password-file, or set QUORATE_SOURCE_PASSWORD",

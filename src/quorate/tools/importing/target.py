@@ -53,10 +53,11 @@ class Target:
 
     Attributes:
         has_written: whether the cluster may have changed.
+        has_streams: whether its feature level has streams; known after `connect`.
     """
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
-        self.has_written = False
+        self.has_written = self.has_streams = False
         self._access = access
         self._cluster = KnownCluster(tuple(servers))
         self._pin = ClusterPin(follows=False)
@@ -74,6 +75,8 @@ class Target:
         """Finds a node, with a short timeout because the addresses may be wrong."""
         self.read(0, [[b"PING"]])
         self._reset_failover(MAX_OUTAGE_US)
+        (reply,) = self.read(0, [[b"XLEN", b""]])
+        self.has_streams = "unknown command" not in str(reply)
 
     def close(self) -> None:
         if self._connection is not None:

@@ -5,28 +5,34 @@ server to fetch from. So those commands are rewritten into a form that `translat
 cluster computes their results itself.
 """
 
-from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple, Protocol
 
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.errors import CommandError
 from quorate.kv.table.shebang import library_name
-from quorate.transfer.loading import STRING_PIECE_BYTES, Words, commands_for, expire_fields
-from quorate.transfer.loading import obstacle_of as obstacle_of_record
+from quorate.rdb.values import PART_MEMBERS
+from quorate.transfer.loading import (
+    NO_STREAMS,
+    STRING_PIECE_BYTES,
+    Words,
+    commands_for,
+    expire_fields,
+    obstacle_of,
+)
 from quorate.transfer.rdb import read_dump, read_libraries
-from quorate.transfer.records import PART_MEMBERS, KeyRecord, LibraryRecord, StringRecord
+from quorate.transfer.records import KeyRecord, LibraryRecord, StringRecord
 from quorate.transfer.translation import (
     MAX_BYTES,
     MAX_WORDS,
+    ON_STREAMS,
     Key,
     keys_of,
     size_of,
+    split_at_fields,
     translate,
 )
-
-FieldDeadlines = Callable[[Key, Words], list[int | None]]
-"""Returns the deadlines that fields of a hash have before the current command."""
 
 _COMPUTED = frozenset(
     b"""
@@ -57,6 +63,15 @@ _UNIT_OF = {
 }
 
 
+class Destination(Protocol):
+    """What the changes depend on in the cluster."""
+
+    has_streams: bool
+
+    def field_deadlines(self, key: Key, fields: Words, /) -> list[int | None]:
+        """Returns the deadlines that fields of a hash have before the current command."""
+
+
 class CommandEffect(NamedTuple):
     """What a command does to some keys.
 
@@ -82,7 +97,7 @@ class UnknownCommandError(Exception):
 
 
 def changes_of(
-    database: int, arguments: Words, now_ms: int, field_deadlines: FieldDeadlines
+    database: int, arguments: Words, now_ms: int, cluster: Destination
 ) -> Iterator[CommandEffect]:
     """Yields the changes of a command on keys.
 
@@ -92,9 +107,13 @@ def changes_of(
         SourceError: the payload of `RESTORE` is damaged.
     """
     if arguments[0] in {b"RESTORE", b"RESTORE-ASKING"}:
-        yield from _restored(database, arguments, now_ms)
+        yield from _restored(database, arguments, now_ms, cluster)
         return
-    for plain in _rewritten(database, arguments, now_ms, field_deadlines):
+    if arguments[0] in ON_STREAMS and not cluster.has_streams:
+        written, _ = keys_of(database, arguments) or ([], [])
+        yield CommandEffect([], written, [], NO_STREAMS)
+        return
+    for plain in _rewritten(database, arguments, now_ms, cluster):
         for part in _in_parts(plain):
             for change in _changes_of_plain(database, part):
                 yield _within_databases(change)
@@ -131,21 +150,21 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
 
 
 def _why_not(arguments: Words) -> str:
-    if arguments[0].startswith(b"X"):
-        return "Quorate does not have the type stream"
     return (
         f"Quorate cannot repeat its {arguments[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
     )
 
 
-def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[CommandEffect]:
+def _restored(
+    database: int, arguments: Words, now_ms: int, cluster: Destination
+) -> Iterator[CommandEffect]:
     _, name, ttl, payload, *options = arguments
     start_ms = 0 if b"ABSTTL" in map(bytes.upper, options) else now_ms
     deadline_ms = start_ms + int(ttl) if int(ttl) else None
     keys = [(database, name)]
     for record in read_dump(payload, database=database, key=name, deadline_ms=deadline_ms):
         assert isinstance(record, KeyRecord)
-        obstacle = obstacle_of_record(record)
+        obstacle = obstacle_of(record, has_streams=cluster.has_streams)
         commands = [] if obstacle else commands_for(record, may_exist=True)
         yield CommandEffect(commands, keys, [] if record.is_first else keys, obstacle)
 
@@ -153,9 +172,7 @@ def _restored(database: int, arguments: Words, now_ms: int) -> Iterator[CommandE
 # ---------------------------------------------------------------------- rewriting
 
 
-def _rewritten(
-    database: int, arguments: Words, now_ms: int, field_deadlines: FieldDeadlines
-) -> list[Words]:
+def _rewritten(database: int, arguments: Words, now_ms: int, cluster: Destination) -> list[Words]:
     """Returns commands with the same effect, in the forms that Redis 7 sends to a replica."""
     match arguments:
         case [b"SET", name, value, *options]:
@@ -166,22 +183,20 @@ def _rewritten(
             return [[b"PEXPIREAT", name, _expiry([_UNIT_OF[command], time], now_ms)[1]]]
         case [b"DEL" | b"UNLINK" | b"GETDEL", *names]:
             return [[b"DEL", name] for name in names]
-        case [b"DELIFEQ" | b"DELEX", name, *_]:
-            return [[b"DEL", name]]
-        case [b"HGETDEL", name, *rest]:
-            return [[b"HDEL", name, *_split_at_fields(rest)[1]]]
+        case [b"DELIFEQ" | b"DELEX" | b"HGETDEL", *_]:
+            return translate(arguments) or [arguments]
         case [b"MSET" | b"MSETNX", *pairs]:
             return _set_each(pairs, [])
         case [b"MSETEX", count, *rest]:
             end = 2 * int(count)
             return _set_each(rest[:end], _expiry(rest[end:], now_ms))
         case [b"HSETEX", name, *rest]:
-            options, pairs = _split_at_fields(rest)
-            return _set_fields((database, name), pairs, _expiry(options, now_ms), field_deadlines)
+            options, pairs = split_at_fields(rest)
+            return _set_fields((database, name), pairs, _expiry(options, now_ms), cluster)
         case [b"HPEXPIREAT", name, deadline, *rest]:
-            conditions, fields = _split_at_fields(rest)
+            conditions, fields = split_at_fields(rest)
             if conditions:
-                present = field_deadlines((database, name), fields)
+                present = cluster.field_deadlines((database, name), fields)
                 fields = [
                     field
                     for field, old_ms in zip(fields, present, strict=True)
@@ -217,18 +232,11 @@ def _set_each(pairs: Words, expiry: Words) -> list[Words]:
     return [arguments for name, value in named for arguments in _set(name, value, expiry)]
 
 
-def _split_at_fields(arguments: Words) -> tuple[Words, Words]:
-    marker = [word.upper() for word in arguments[:8]].index(b"FIELDS")
-    return arguments[:marker], arguments[marker + 2 :]
-
-
-def _set_fields(
-    key: Key, pairs: Words, expiry: Words, field_deadlines: FieldDeadlines
-) -> list[Words]:
+def _set_fields(key: Key, pairs: Words, expiry: Words, cluster: Destination) -> list[Words]:
     name, fields = key[1], pairs[::2]
     commands = [[b"HSET", name, *pairs]]
     if expiry == [b"KEEPTTL"]:
-        kept = zip(fields, field_deadlines(key, fields), strict=True)
+        kept = zip(fields, cluster.field_deadlines(key, fields), strict=True)
         commands += [expire_fields(name, b"%d" % ms, [f]) for f, ms in kept if ms is not None]
     elif expiry:
         commands += [expire_fields(name, expiry[1], part) for part in _parts(fields, PART_MEMBERS)]

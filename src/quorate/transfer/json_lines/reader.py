@@ -4,26 +4,32 @@ A file that `quorate export` wrote has a first and a last line of its own, so a 
 the first was cut off. Other files need neither.
 """
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable
 from typing import Any, NamedTuple
 
+from quorate.rdb.scanner import ByteStream
+from quorate.rdb.values import (
+    CollectionValue,
+    Field,
+    HashValue,
+    ListValue,
+    SetValue,
+    SortedSetValue,
+    StreamValue,
+)
 from quorate.transfer.json_lines import values
+from quorate.transfer.json_lines.streams import StreamLines
 from quorate.transfer.json_lines.text import numbered_lines
 from quorate.transfer.json_lines.values import LineError, shown, wrong
 from quorate.transfer.json_lines.writer import VERSION
 from quorate.transfer.records import (
-    ByteStream,
-    Field,
     KeyRecord,
     LibraryRecord,
     Record,
     ScriptRecord,
     SourceError,
     StringRecord,
-    hash_records,
-    list_records,
-    set_records,
-    sorted_set_records,
+    value_records,
 )
 
 _CODE_FIELDS = ("type", "value")
@@ -35,6 +41,7 @@ _FIELDS = {
     "set": _COLLECTION_FIELDS,
     "zset": _COLLECTION_FIELDS,
     "hash": (*_COLLECTION_FIELDS, "fields_expire_at_ms"),
+    "stream": (*_COLLECTION_FIELDS, "history", "groups", "consumers"),
     "library": _CODE_FIELDS,
     "script": _CODE_FIELDS,
 }
@@ -78,6 +85,7 @@ class _LineReader:
     def __init__(self) -> None:
         self._begin_line: int | None = None
         self._continued: _Continued | None = None
+        self._stream = StreamLines()
 
     def read(self, number: int, line: _Line) -> Iterable[Record]:
         if line.get("export") is not None:
@@ -98,9 +106,15 @@ class _LineReader:
         identity, part = (database, key, kind, deadline_ms), _number(line, "part", 1)
         is_first = self._check_part(identity, part)
         head = KeyRecord(database=database, key=key, deadline_ms=deadline_ms, is_first=is_first)
-        records = list(_collection(head, kind, line))
+        has_more = _has_more(line)
+        if kind == "stream":
+            self._stream = self._stream if part > 1 else StreamLines()
+            content: CollectionValue = StreamValue(self._stream.read(line, is_last=not has_more))
+        else:
+            content = _collection(kind, line)
+        records = list(value_records(head, content))
         is_empty = is_first and not records
-        self._continued = _Continued(number, identity, part, is_empty) if _has_more(line) else None
+        self._continued = _Continued(number, identity, part, is_empty) if has_more else None
         return records
 
     def check_whole(self) -> None:
@@ -181,17 +195,17 @@ def _string_value(line: _Line) -> bytes:
     return values.string(value, ".value")
 
 
-def _collection(head: KeyRecord, kind: str, line: _Line) -> Iterator[Record]:
+def _collection(kind: str, line: _Line) -> CollectionValue:
     value = line.get("value")
     if kind == "list":
-        return list_records(head, values.strings(value, ".value"))
+        return ListValue(values.strings(value, ".value"))
     if kind == "set":
-        return set_records(head, values.strings(value, ".value"))
+        return SetValue(values.strings(value, ".value"))
     if kind == "zset":
         pairs = values.pairs(value, ".value")
         scores = [(member, values.score(score, where)) for member, score, where in pairs]
-        return sorted_set_records(head, scores)
-    return hash_records(head, _fields(line))
+        return SortedSetValue(scores)
+    return HashValue(_fields(line))
 
 
 def _fields(line: _Line) -> list[Field]:

@@ -5,7 +5,8 @@ import json
 from collections.abc import Iterator
 from itertools import count
 
-from quorate.transfer.records import ByteStream, SourceError
+from quorate.rdb.scanner import ByteStream
+from quorate.transfer.records import SourceError
 
 MAX_LINE_CHARACTERS = 512 * 1024 * 1024
 """Enough for a field and a value of 64 MiB each, however they are written."""

@@ -8,6 +8,14 @@ from itertools import chain, pairwise
 
 import msgspec
 
+from quorate.rdb.values import (
+    ConsumerItem,
+    EntryItem,
+    GroupItem,
+    HistoryItem,
+    StreamItem,
+    format_id,
+)
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
@@ -17,6 +25,7 @@ from quorate.transfer.records import (
     ScriptRecord,
     SetRecord,
     SortedSetRecord,
+    StreamRecord,
     StringRecord,
 )
 
@@ -72,7 +81,50 @@ def _content(record: KeyRecord) -> dict[str, object]:
             if record.field_deadlines_ms:
                 content["fields_expire_at_ms"] = _mapping(record.field_deadlines_ms.items())
             return content
+        case StreamRecord():
+            return _stream(record.items)
     raise AssertionError(f"{type(record).__name__} has no line")
+
+
+def _stream(items: list[StreamItem]) -> dict[str, object]:
+    entries: list[object] = []
+    history: dict[str, object] = {}
+    groups: list[object] = []
+    consumers: list[object] = []
+    for item in items:
+        match item:
+            case EntryItem(entry_id, fields):
+                pairs = zip(fields[::2], map(_string, fields[1::2]), strict=True)
+                entries.append({"id": _id(entry_id), "fields": _mapping(pairs)})
+            case HistoryItem(last_id, added, max_deleted_id):
+                history["last_id"], history["entries_added"] = _id(last_id), added
+                history["max_deleted_id"] = _id(max_deleted_id)
+            case GroupItem(name, last_id, read):
+                groups.append(
+                    {"name": _string(name), "last_id": _id(last_id), "entries_read": read}
+                )
+            case ConsumerItem():
+                consumers.append(_consumer(item))
+    optional = {"history": history, "groups": groups, "consumers": consumers}
+    given = {name: content for name, content in optional.items() if content}
+    return {"type": "stream", "value": entries, **given}
+
+
+def _consumer(item: ConsumerItem) -> dict[str, object]:
+    return {
+        "group": _string(item.group),
+        "name": _string(item.name),
+        "seen_at_ms": item.seen_ms,
+        "active_at_ms": item.active_ms,
+        "pending": [
+            {"id": _id(entry_id), "delivered_at_ms": time_ms, "deliveries": count}
+            for entry_id, time_ms, count in item.pending
+        ],
+    }
+
+
+def _id(raw: bytes) -> str:
+    return format_id(raw).decode()
 
 
 def _string(data: bytes) -> str | dict[str, str]:
@@ -90,6 +142,7 @@ def _score(score: float) -> float | str:
 
 
 def _mapping(pairs: Iterable[tuple[bytes, object]]) -> object:
-    """Returns an object if all names are text, else an array of pairs."""
+    """Returns an object if all names are distinct text, else an array of pairs."""
     named = [(_string(name), value) for name, value in pairs]
-    return dict(named) if all(isinstance(name, str) for name, _ in named) else named
+    by_text = {name: value for name, value in named if isinstance(name, str)}
+    return by_text if len(by_text) == len(named) else named

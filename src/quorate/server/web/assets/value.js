@@ -3,7 +3,7 @@
 import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";
 import { h, show } from "./dom.js";
-import { duration, number, size } from "./format.js";
+import { counted, duration, number, size } from "./format.js";
 import { badge, facts, sentence, table } from "./parts.js";
 
 const HEADINGS = { list: ["Index", "Element"], hash: ["Field", "Value"], set: ["Member"], zset: ["Member", "#Score"] };
@@ -14,9 +14,35 @@ function text(tag, { data, size: whole }) {
   return h(tag, toText(data, true), shown < whole && h("span.soft", ` … (the first ${size(shown)} of ${size(whole)})`));
 }
 
-function content(type, rows) {
+const data = (excerpt) => text("span.data", excerpt);
+const others = (count, noun) => count > 0 && h("p.soft", `and ${counted(count, `other ${noun}`)}`);
+
+function group({ name, last_id, pending, lag, consumers, consumer_count }) {
+  const row = (each) => [data(each.name), number(each.pending), duration(each.idle_ms / 1000)];
+  return [
+    h("h3", "Group ", data(name)),
+    facts({ Pending: number(pending), "Not delivered": lag === null ? "unknown" : number(lag), "Last delivered": last_id }),
+    consumers.length > 0 && table(["Consumer", "#Pending", "#Idle"], consumers.map(row)),
+    others(consumer_count - consumers.length, "consumer"),
+  ];
+}
+
+function stream({ groups, group_count }, entries) {
+  const field = ([name, value]) => h("div", text("span.data.soft", name), " ", data(value));
+  const row = ({ id, fields, field_count }) =>
+    [h("span.data.whole", id), [fields.map(field), others(field_count - fields.length, "field")]];
+  return [
+    groups.map(group),
+    others(group_count - groups.length, "group"),
+    entries.length > 0 && [h("h3", "Entries, newest first"), table(["ID", "Fields"], entries.map(row))],
+  ];
+}
+
+function content(found, rows) {
+  const { type } = found;
+  if (type === "stream") return stream(found, rows);
   if (type === "string") return text("pre", rows[0][0]);
-  const cells = (row) => row.map((cell) => text("span.data", cell));
+  const cells = (row) => row.map(data);
   return table(HEADINGS[type], rows.map((row, index) => (type === "list" ? [number(index), ...cells(row)] : cells(row))));
 }
 
@@ -31,11 +57,11 @@ export async function showValue(card, database, key, cursor = "0", earlier = [])
       card,
       heading(found.type),
       facts({
-        ...(found.type === "string" ? { Length: size(found.length) } : { Elements: number(found.length) }),
+        ...(found.type === "string" ? { Length: size(found.length) } : { [found.type === "stream" ? "Entries" : "Elements"]: number(found.length) }),
         Memory: size(found.memory),
         Expires: found.ttl_ms === -1 ? "never" : `in ${duration((found.ttl_ms ?? NaN) / 1000)}`,
       }),
-      content(found.type, rows),
+      content(found, rows),
       hasMore && h("div.row.spread", h("p.soft", `${number(rows.length)} of ${number(found.length)}`),
         rows.length < MAX_SHOWN_ROWS && h("button", { onclick }, "Show more")),
     );

@@ -18,19 +18,21 @@ class Rehearsal:
     """A dry run with the methods of `AofReplay`.
 
     Args:
-        target: the cluster, which is only asked for its size limits.
+        target: the cluster, which is only asked for its limits.
         ledger: the database that stores the lost keys.
         foreign: the keys that the cluster has.
     """
 
     def __init__(self, target: Target, ledger: sqlite3.Connection, foreign: KeySet) -> None:
+        self.has_streams = target.has_streams
         self._sizes = Sizes(target)
         self._losses = Losses(ledger, "foreseen_losses")
         self._foreign = foreign
 
     def load(self, records: Iterable[KeyRecord]) -> None:
         for record in records:
-            reason = obstacle_of(record) or self._sizes.refusal(record.key, longest_member(record))
+            obstacle = obstacle_of(record, has_streams=self.has_streams)
+            reason = obstacle or self._sizes.refusal(record.key, longest_member(record))
             if reason is not None:
                 self._losses.add((record.database, record.key), reason)
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from quorate.client.core.pipelines.sender import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
+from quorate.rdb.values import PART_MEMBERS
 from quorate.tools.importing.aof.losses import Losses
 from quorate.tools.importing.comparison import scan
 from quorate.tools.importing.deadlines import HeldDeadlines
@@ -20,7 +21,7 @@ from quorate.tools.importing.reports import Console, ImportFailedError, Omission
 from quorate.tools.importing.target import Target, check_fatal
 from quorate.transfer.aof.changes import CommandEffect
 from quorate.transfer.loading import Words
-from quorate.transfer.records import PART_MEMBERS, KeyRecord
+from quorate.transfer.records import KeyRecord
 from quorate.transfer.translation import ANSWER_ONE, Key, keys_of, size_of
 
 BATCH_CHANGES = 2000
@@ -44,6 +45,7 @@ class AofReplay:
     def __init__(
         self, target: Target, ledger: sqlite3.Connection, foreign: KeySet, console: Console
     ) -> None:
+        self.has_streams = target.has_streams
         self._target = target
         self._foreign = foreign
         self._losses = Losses(ledger, "losses")

@@ -209,9 +209,7 @@ class _AofPass:
 
     def _change_keys(self, database: int, arguments: Words) -> None:
         try:
-            for change in changes_of(
-                database, arguments, self._now_ms, self._writer.field_deadlines
-            ):
+            for change in changes_of(database, arguments, self._now_ms, self._writer):
                 self._writer.apply(database, change)
         except UnknownCommandError:
             if len(self.unknown_commands) < MAX_UNKNOWN_COMMANDS:

@@ -2,48 +2,9 @@
 
 import string
 
-from quorate.transfer.rdb.scanner import Scanner
+from quorate.rdb.scanner import Scanner
 
-_ID_BYTES = 16
-_TIME_BYTES = 8
 _MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
-
-
-def skip_stream(scanner: Scanner, layout: int) -> str:
-    """Returns the name of the type. Layouts 1 to 5 came with Redis 5.0, 7.0, 7.2, 8.6 and 8.8."""
-    for _ in range(2 * scanner.length()):  # the first id and the entries of each node
-        scanner.skip_string()
-    scanner.skip_lengths(3 if layout == 1 else 8)  # counts and ids
-    for _ in range(scanner.length()):
-        _skip_group(scanner, layout)
-    if layout >= 4:
-        _skip_producers(scanner)
-    return "stream"
-
-
-def _skip_group(scanner: Scanner, layout: int) -> None:
-    scanner.skip_string()
-    scanner.skip_lengths(2 if layout == 1 else 3)
-    for _ in range(scanner.length()):  # pending entries
-        scanner.skip(_ID_BYTES + _TIME_BYTES)
-        scanner.length()
-    for _ in range(scanner.length()):  # consumers
-        scanner.skip_string()
-        scanner.skip(_TIME_BYTES if layout < 3 else 2 * _TIME_BYTES)
-        scanner.skip(_ID_BYTES * scanner.length())
-    if layout >= 5:  # entries of XNACK
-        scanner.skip(_ID_BYTES * scanner.length())
-
-
-def _skip_producers(scanner: Scanner) -> None:
-    """Skips what `XADD ... IDMP` remembers."""
-    scanner.skip_lengths(2)
-    for _ in range(scanner.length()):
-        scanner.skip_string()
-        for _ in range(scanner.length()):
-            scanner.skip_string()
-            scanner.skip_lengths(2)
-    scanner.skip_lengths(2)
 
 
 def skip_array(scanner: Scanner) -> str:

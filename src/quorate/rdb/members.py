@@ -1,14 +1,14 @@
 """The members of lists, sets, sorted sets and hashes, from each of their encodings.
 
-Each function reads lazily, as its result is consumed, and raises `SourceError` or `PackingError`.
+Each function reads lazily, as its result is consumed, and raises `RdbError` or `PackingError`.
 """
 
 import math
 from collections.abc import Callable, Iterator
 
-from quorate.transfer.rdb.packed import PackingError, listpack, ziplist
-from quorate.transfer.rdb.scanner import Scanner
-from quorate.transfer.records import Field
+from quorate.rdb.packed import PackingError, listpack, ziplist
+from quorate.rdb.scanner import Scanner
+from quorate.rdb.values import Field
 
 Unpack = Callable[[bytes], Iterator[bytes]]
 

@@ -5,16 +5,20 @@ No byte is read before it is needed, and no length is trusted: memory is allocat
 
 import struct
 from collections.abc import Iterator
+from typing import Protocol
 
 import anycrc
 import lzf
 
-from quorate.transfer.records import ByteStream, SourceError
+from quorate.rdb.errors import ChecksumError, LongStringError, RdbError
+from quorate.slices import pause_point
 
 MAX_STRING_BYTES = 512 * 1024 * 1024
 """The longest string that Redis takes by default."""
 
 _CHUNK_BYTES = 64 * 1024
+_BYTES_PER_PAUSE = 2 * 1024
+"""The checksum is updated, with a pause point, whenever this many bytes were read."""
 _MAX_LZF_RATIO = 88
 """Three bytes of LZF stand for at most 264."""
 
@@ -22,15 +26,30 @@ _LENGTH_32, _LENGTH_64 = 0x80, 0x81
 _INTEGER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
 _COMPRESSED = 0xC3
 
-_crc64 = anycrc.Model("CRC64-REDIS").calc
+crc64 = anycrc.Model("CRC64-REDIS").calc
 _double = struct.Struct("<d").unpack
 
 
-class Scanner:
-    """Reads RDB data sequentially. Its methods raise `SourceError`."""
+class ByteStream(Protocol):
+    """What data is read from: a file, a pipe or a socket."""
 
-    def __init__(self, stream: ByteStream) -> None:
+    def read(self, size: int, /) -> bytes:
+        """Up to `size` bytes; none only at the end."""
+        ...
+
+
+class Scanner:
+    """Reads RDB data sequentially. Its methods raise `RdbError`, and may pause.
+
+    Args:
+        stream: the data.
+        max_string_bytes: the limit on a long or compressed string, which may be a packed
+            collection.
+    """
+
+    def __init__(self, stream: ByteStream, max_string_bytes: int = MAX_STRING_BYTES) -> None:
         self._read = stream.read
+        self._max_string_bytes = max_string_bytes
         self._checksum = 0
         self._summed_bytes = 0
         self._unsummed = bytearray()  # a call of the library for each number would be slow
@@ -40,19 +59,25 @@ class Scanner:
         """How many bytes were read."""
         return self._summed_bytes + len(self._unsummed)
 
-    def damaged(self, reason: str) -> SourceError:
+    def damaged(self, reason: str, kind: type[RdbError] = RdbError) -> RdbError:
         """Returns the error for something wrong in the bytes that were read last."""
-        return SourceError(
+        return kind(
             f"the RDB data is damaged before byte {self.offset}: {reason}; copy it again, or "
             "have the server save it again"
         )
 
-    def checksum(self) -> int:
-        """Returns the CRC-64 of all that was read."""
-        self._checksum = _crc64(self._unsummed, self._checksum)
+    def check_sum(self, *, is_required: bool = False) -> None:
+        """Reads the CRC-64 of all that was read. A server with `rdbchecksum no` writes zero."""
+        self._update_checksum()
+        computed = self._checksum
+        stored = int.from_bytes(self.take(8), "little")
+        if stored != computed and (stored or is_required):
+            raise self.damaged("the checksum is wrong", ChecksumError)
+
+    def _update_checksum(self) -> None:
+        self._checksum = crc64(self._unsummed, self._checksum)
         self._summed_bytes += len(self._unsummed)
         self._unsummed.clear()
-        return self._checksum
 
     def take(self, size: int) -> bytes:
         """Reads exactly this many bytes."""
@@ -61,8 +86,9 @@ class Scanner:
             return b"".join(self._chunks(size))
         data = self._read(size)
         self._unsummed += data
-        if len(self._unsummed) >= _CHUNK_BYTES:
-            self.checksum()
+        if len(self._unsummed) >= _BYTES_PER_PAUSE:
+            self._update_checksum()
+            pause_point()
         return data if len(data) == size else data + self._rest(size - len(data))
 
     def _rest(self, size: int) -> bytes:
@@ -70,7 +96,7 @@ class Scanner:
         while len(rest) < size:
             data = self._read(size - len(rest))
             if not data:
-                raise SourceError(
+                raise RdbError(
                     f"the RDB data ends too early, at byte {self.offset}: copy all of it again"
                 )
             self._unsummed += data
@@ -82,8 +108,9 @@ class Scanner:
             yield self.take(min(_CHUNK_BYTES, size - start))
 
     def _check_size(self, size: int) -> None:
-        if size > MAX_STRING_BYTES:
-            raise self.damaged(f"a string has {size} bytes, and the limit is {MAX_STRING_BYTES}")
+        if size > self._max_string_bytes:
+            reason = f"a string has {size} bytes, and the limit is {self._max_string_bytes}"
+            raise self.damaged(reason, LongStringError)
 
     def skip(self, size: int) -> None:
         for _ in self._chunks(size):
@@ -150,4 +177,5 @@ class Scanner:
             data = None
         if data is None or len(data) != size:
             raise self.damaged("a compressed string cannot be unpacked")
+        pause_point()
         return data

@@ -1,0 +1,109 @@
+"""`RESTORE` as the log holds it: with the plain value in place of the payload.
+
+A parser of foreign bytes that raised in `apply` would stop every node at every start. So the node
+that receives the command decodes the payload, and logs
+
+    RESTORE key ttl type count part... [option ...]
+
+A string is its one part. A part of a collection is a list of members in MessagePack. A damaged
+payload has a `Defect` as its type and no part, because Redis reports it only after other checks.
+
+These arguments follow from the client's arguments alone. So a session recognises a `RESTORE` that
+is repeated on another node. A node's limits can only refuse the command.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+import msgspec
+
+from quorate.kv.errors import CommandError
+from quorate.protocol.integers import MAX_INTEGER
+from quorate.rdb import values
+from quorate.rdb.errors import ChecksumError, LongStringError, RdbError
+from quorate.rdb.payload import Payload
+from quorate.rdb.values import Field, MemberT, StreamItem, parts_of
+from quorate.slices import pause_point
+
+STRING: Final = b"string"
+LIST: Final = b"list"
+SET: Final = b"set"
+SORTED_SET: Final = b"zset"
+HASH: Final = b"hash"
+STREAM: Final = b"stream"
+
+
+class Defect:
+    """What can be wrong with a payload."""
+
+    FOOTER: Final = b"footer"
+    """Its version or its checksum."""
+    CONTENT: Final = b"content"
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+decode_strings: Final = msgspec.msgpack.Decoder(list[bytes]).decode
+decode_scored: Final = msgspec.msgpack.Decoder(list[tuple[bytes, float]]).decode
+decode_fields: Final = msgspec.msgpack.Decoder(list[Field]).decode
+decode_items: Final = msgspec.msgpack.Decoder(list[StreamItem]).decode
+
+
+def with_plain_value(
+    arguments: list[bytes], max_string_bytes: int, count_bytes: Callable[[int], None]
+) -> list[bytes]:
+    """Returns a client's `RESTORE` in the form of the log. It may pause.
+
+    Args:
+        arguments: the name and at least three arguments.
+        max_string_bytes: the limit on each string after it is decompressed.
+        count_bytes: gets the size of each part, and raises `CommandError` to refuse it.
+
+    Raises:
+        CommandError: the value is too large for this node.
+    """
+    parts: list[bytes] = []
+    try:
+        payload = Payload(arguments[3], needs_checksum=True, max_string_bytes=max_string_bytes)
+        kind: bytes = Defect.FOOTER
+        if payload.encodings.is_known:
+            kind, encoded = _encoded(payload.value())
+            for part in encoded:
+                count_bytes(len(part))
+                parts.append(part)
+                pause_point()
+            payload.check_end()
+    except LongStringError:
+        raise CommandError(
+            f"string exceeds maximum allowed size ({max_string_bytes} bytes)"
+        ) from None
+    except RdbError as error:
+        kind, parts = Defect.FOOTER if isinstance(error, ChecksumError) else Defect.CONTENT, []
+    return [*arguments[:3], kind, b"%d" % len(parts), *parts, *arguments[4:]]
+
+
+def _encoded(value: values.RdbValue) -> tuple[bytes, Iterable[bytes]]:
+    """Returns the type and the parts."""
+    match value:
+        case values.StringValue(data):
+            return STRING, [data]
+        case values.ListValue(elements):
+            return LIST, _parts(elements, len)
+        case values.SetValue(members):
+            return SET, _parts(members, len)
+        case values.SortedSetValue(scored):
+            return SORTED_SET, _parts(scored, values.scored_bytes)
+        case values.HashValue(fields):
+            return HASH, _parts(map(_within_64_bits, fields), values.field_bytes)
+        case values.StreamValue(items):
+            return STREAM, _parts(items, values.item_bytes)
+        case values.UnsupportedValue():
+            return Defect.CONTENT, []
+
+
+def _parts(members: Iterable[MemberT], size_of: Callable[[MemberT], int]) -> Iterator[bytes]:
+    return map(_encode, parts_of(members, size_of))
+
+
+def _within_64_bits(field: Field) -> Field:
+    name, value, deadline_ms = field
+    return field if deadline_ms is None else (name, value, min(max(0, deadline_ms), MAX_INTEGER))

@@ -1,0 +1,163 @@
+"""Values as they are read from RDB and written to it, whatever their encoding.
+
+A reader yields the members of a collection lazily, so it never holds the whole. All times are in
+milliseconds since 1970.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Annotated, NamedTuple, TypeVar
+
+import msgspec
+
+MemberT = TypeVar("MemberT")
+
+PART_MEMBERS = 1_000
+PART_BYTES = 256 * 1024
+"""A part of a collection ends with the member that reaches one of these two limits."""
+
+Field = tuple[bytes, bytes, int | None]
+"""A field of a hash, its value, and its deadline."""
+
+RawId = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+"""The id of a stream's entry: its two numbers, big-endian. So ids sort as their bytes do."""
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+"""A counter or a time of a stream."""
+
+Delivery = tuple[RawId, Count, Count]
+"""A pending entry: its id, the time of its last delivery, and the number of its deliveries."""
+
+
+def make_id(time_ms: int, sequence: int) -> bytes:
+    return (time_ms << 64 | sequence).to_bytes(16)
+
+
+def split_id(raw: bytes) -> tuple[int, int]:
+    return divmod(int.from_bytes(raw), 2**64)
+
+
+def format_id(raw: bytes) -> bytes:
+    return b"%d-%d" % split_id(raw)
+
+
+class _Item(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
+    """The base of a stream's items. The log holds them in this encoding."""
+
+
+class EntryItem(_Item, frozen=True, tag=1):
+    """An entry of a stream. Its fields and their values alternate."""
+
+    id: RawId
+    fields: list[bytes]
+
+
+class HistoryItem(_Item, frozen=True, tag=2):
+    """What a stream remembers beyond its present entries."""
+
+    last_id: RawId
+    entries_added: Count
+    max_deleted_id: RawId
+
+
+class GroupItem(_Item, frozen=True, tag=3):
+    """A consumer group. `entries_read` is None if it is unknown."""
+
+    name: bytes
+    last_id: RawId
+    entries_read: Count | None
+
+
+class ConsumerItem(_Item, frozen=True, tag=4):
+    """A consumer with some of its pending entries. Further items with its name have the others.
+
+    Attributes:
+        seen_ms: when it last tried to read or claim.
+        active_ms: when it last got an entry; None if it never did.
+    """
+
+    group: bytes
+    name: bytes
+    seen_ms: Count
+    active_ms: Count | None
+    pending: list[Delivery]
+
+
+StreamItem = EntryItem | HistoryItem | GroupItem | ConsumerItem
+
+
+class StringValue(NamedTuple):
+    data: bytes
+
+
+class ListValue(NamedTuple):
+    elements: Iterable[bytes]
+
+
+class SetValue(NamedTuple):
+    members: Iterable[bytes]
+
+
+class SortedSetValue(NamedTuple):
+    members: Iterable[tuple[bytes, float]]
+
+
+class HashValue(NamedTuple):
+    fields: Iterable[Field]
+
+
+class StreamValue(NamedTuple):
+    """The entries in order, then one `HistoryItem`, then groups, each before its consumers."""
+
+    items: Iterable[StreamItem]
+
+
+class UnsupportedValue(NamedTuple):
+    """A value of a type that Quorate does not have, such as that of a module."""
+
+    type_name: str
+
+
+CollectionValue = ListValue | SetValue | SortedSetValue | HashValue | StreamValue
+RdbValue = StringValue | CollectionValue | UnsupportedValue
+
+
+def scored_bytes(member: tuple[bytes, float]) -> int:
+    return len(member[0])
+
+
+def field_bytes(field: Field) -> int:
+    return len(field[0]) + len(field[1])
+
+
+def item_bytes(item: StreamItem) -> int:
+    """Returns about how many bytes an item of a stream has, counting its many small parts."""
+    if isinstance(item, EntryItem):
+        return sum(map(len, item.fields)) + 8 * len(item.fields)
+    if isinstance(item, ConsumerItem):
+        return len(item.group) + len(item.name) + 64 * len(item.pending)
+    return len(item.name) if isinstance(item, GroupItem) else 0
+
+
+def parts_of(
+    members: Iterable[MemberT], size_of: Callable[[MemberT], int]
+) -> Iterator[list[MemberT]]:
+    """Yields the members in parts, none of which is empty."""
+    part: list[MemberT] = []
+    size = 0
+    for member in members:
+        part.append(member)
+        size += size_of(member)
+        if len(part) == PART_MEMBERS or size >= PART_BYTES:
+            yield part
+            part, size = [], 0
+    if part:
+        yield part
+
+
+def consumer_items(
+    group: bytes, name: bytes, seen_ms: int, active_ms: int | None, pending: Iterable[Delivery]
+) -> Iterator[ConsumerItem]:
+    """Yields a consumer with its pending entries, in one or more items."""
+    parts = parts_of(pending, lambda _: 0)
+    yield ConsumerItem(group, name, seen_ms, active_ms, next(parts, []))
+    for part in parts:
+        yield ConsumerItem(group, name, seen_ms, active_ms, part)
