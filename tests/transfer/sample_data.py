@@ -41,7 +41,7 @@ def fill(execute, *, has_field_deadlines=True):
             execute("HSET", key, *_flat(zip(members, members, strict=True)))
             execute("HPEXPIREAT", key, LATER_MS, "FIELDS", 1, members[0])
             execute("HPEXPIREAT", key, LATER_MS + 2**33, "FIELDS", 1, members[-1])
-    _add_streams(execute, sizes)
+    add_streams(execute, long)
     for key in ("stream many", "list many", "set small", "zset many", "hash many"):
         execute("PEXPIREAT", key, LATER_MS + 1)
     for database in DATABASES[1:]:
@@ -51,8 +51,8 @@ def fill(execute, *, has_field_deadlines=True):
     execute("FUNCTION", "LOAD", LIBRARY)
 
 
-def _add_streams(execute, sizes):
-    for number, value in enumerate(sizes["small"] + sizes["long"], 1):
+def add_streams(execute, long_values=()):
+    for number, value in enumerate([*NUMBERS, *TEXTS, *long_values], 1):
         fields = ("usual", value) if number % 3 else (value, "x", value, "again")
         execute("XADD", "stream small", f"{number**11}-{2**64 - number}", *fields)
     for number in range(1, 1201):

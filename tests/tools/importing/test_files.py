@@ -44,7 +44,7 @@ def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, t
     ended = run(target, path)
     assert ended.returncode == 0, ended.stderr
     assert b"1 library" in ended.stdout
-    assert target.contents() == source.contents()
+    assert target.contents(is_exact=True) == source.contents(is_exact=True)
     assert target.must("FCALL", "one", 0) == 1
 
 

@@ -18,6 +18,7 @@ from tests.tools.importing.sources import (
     running_source,
     shifted_clock,
 )
+from tests.transfer.sample_data import add_streams
 
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
@@ -177,6 +178,17 @@ def test_comparison_names_differences(source, target):
         assert "differs from the source in 7 keys" in running.error()
     assert "quorate: warning: the key 'c' differs: the deadlines differ" in running.lines.seen
     source.must("SET", "the pause has ended", 1)
+
+
+def test_streams_follow_without_being_fetched(source, target):
+    with Import(source.url, target.servers, "--compare") as running:
+        running.await_caught_up()
+        add_streams(source.must)
+        source.must("XADD", "stream many", "MAXLEN", "~", 700, "LIMIT", 300, "*", "a", "b")
+        source.must("XAUTOCLAIM", "stream many", "workers", "eve", 0, 0, "COUNT", 50)
+        running.switch()
+    assert target.contents() == source.contents()
+    assert "cmdstat_dump" not in source.must("INFO", "commandstats").decode()
 
 
 def test_stream_ends_the_import_or_is_skipped_before_level_7(source, tmp_path):

@@ -202,7 +202,8 @@ def _add_fields(context: Context, fields: Hash, part: bytes) -> int:
         if deadline_ms is None or deadline_ms > context.time_ms:
             if fields.set(field, value) is not None:
                 raise _bad_data()
-            fields.set_deadline(field, deadline_ms)
+            if deadline_ms is not None:
+                fields.set_deadline(field, deadline_ms)
     return len(new)
 
 
