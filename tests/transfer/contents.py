@@ -2,14 +2,8 @@
 
 from typing import NamedTuple
 
-from quorate.rdb.values import (
-    PART_MEMBERS,
-    ConsumerItem,
-    EntryItem,
-    GroupItem,
-    HistoryItem,
-    format_id,
-)
+from quorate.protocol.stream_ids import format_id
+from quorate.rdb.values import PART_MEMBERS, ConsumerItem, EntryItem, GroupItem, HistoryItem
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,

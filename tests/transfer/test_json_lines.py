@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.transfer.contents import Key, Trickle, keys_in
 
+from quorate.protocol.stream_ids import make_id
 from quorate.rdb.values import (
     PART_MEMBERS,
     ConsumerItem,
@@ -20,7 +21,6 @@ from quorate.rdb.values import (
     GroupItem,
     HistoryItem,
     ListValue,
-    make_id,
 )
 from quorate.transfer.json_lines import lines_of, read_records
 from quorate.transfer.records import (

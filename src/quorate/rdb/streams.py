@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from quorate.protocol.stream_ids import ID_BYTES, MAX_ID_PART, MIN_ID, make_id, split_id
 from quorate.rdb.packed import PackingError, listpack
 from quorate.rdb.scanner import Scanner
 from quorate.rdb.values import (
@@ -24,8 +25,6 @@ from quorate.rdb.values import (
     HistoryItem,
     StreamItem,
     consumer_items,
-    make_id,
-    split_id,
 )
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -35,8 +34,6 @@ UNKNOWN_COUNT: Final = 2**64 - 1
 MAX_ENTRY_STRINGS: Final = 2**21
 """Fields and values of one entry. No request has more arguments."""
 
-_ID_BYTES: Final = 16
-_MASK: Final = 2**64 - 1
 _MAX_COUNT: Final = 2**63 - 1
 _MAX_DIGITS: Final = 20
 _ENTRIES_PER_PAUSE: Final = 256
@@ -44,10 +41,10 @@ _ENTRIES_PER_PAUSE: Final = 256
 
 def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
     """Yields a stream, lazily. Raises `RdbError` or `PackingError`."""
-    length, top_id = 0, bytes(_ID_BYTES)
+    length, top_id = 0, MIN_ID
     for _ in range(scanner.length()):
         node_id = scanner.string()
-        if len(node_id) != _ID_BYTES:
+        if len(node_id) != ID_BYTES:
             raise scanner.damaged("a node of a stream has no id")
         for entry in _entries(node_id, listpack(scanner.string())):
             if entry.id <= top_id:
@@ -58,7 +55,7 @@ def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
         raise scanner.damaged("a stream has another length than it says")
     last_id = _id(scanner)
     if layout == 1:
-        yield HistoryItem(last_id, length, bytes(_ID_BYTES))
+        yield HistoryItem(last_id, length, MIN_ID)
     else:
         _id(scanner)  # of the first entry
         max_deleted_id = _id(scanner)
@@ -83,7 +80,9 @@ def _entries(node_id: bytes, items: Iterator[bytes]) -> Iterator[EntryItem]:
     _number(items)
     for position in range(1, count + 1):
         flags = _number(items)
-        entry_id = make_id(node_ms + _number(items) & _MASK, node_sequence + _number(items) & _MASK)
+        entry_id = make_id(
+            node_ms + _number(items) & MAX_ID_PART, node_sequence + _number(items) & MAX_ID_PART
+        )
         if flags & HAS_USUAL_FIELDS:
             fields = usual * 2
             fields[::2], fields[1::2] = usual, _take(items, len(usual))
@@ -150,7 +149,7 @@ class _GroupPending:
         self._times_ms, self._counts = array("q"), array("q")
         previous = b""
         for position in range(1, scanner.length() + 1):
-            entry_id = scanner.take(_ID_BYTES)
+            entry_id = scanner.take(ID_BYTES)
             if entry_id <= previous:
                 raise scanner.damaged("the pending entries of a group are out of order")
             previous = entry_id
@@ -166,7 +165,7 @@ class _GroupPending:
     def take(self, count: int) -> Iterator[Delivery]:
         """Reads this many ids, and yields their entries."""
         for _ in range(count):
-            entry_id = self._scanner.take(_ID_BYTES)
+            entry_id = self._scanner.take(ID_BYTES)
             time_ms, sequence = split_id(entry_id)
             start, end = bisect_left(self._id_times, time_ms), bisect_right(self._id_times, time_ms)
             at = bisect_left(self._sequences, sequence, start, end)

@@ -19,24 +19,12 @@ Field = tuple[bytes, bytes, int | None]
 """A field of a hash, its value, and its deadline."""
 
 RawId = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
-"""The id of a stream's entry: its two numbers, big-endian. So ids sort as their bytes do."""
+"""The id of a stream's entry; see `stream_ids`."""
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """A counter or a time of a stream."""
 
 Delivery = tuple[RawId, Count, Count]
 """A pending entry: its id, the time of its last delivery, and the number of its deliveries."""
-
-
-def make_id(time_ms: int, sequence: int) -> bytes:
-    return (time_ms << 64 | sequence).to_bytes(16)
-
-
-def split_id(raw: bytes) -> tuple[int, int]:
-    return divmod(int.from_bytes(raw), 2**64)
-
-
-def format_id(raw: bytes) -> bytes:
-    return b"%d-%d" % split_id(raw)
 
 
 class _Item(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from quorate.protocol.stream_ids import MIN_ID, split_id
 from quorate.rdb.scanner import crc64
 from quorate.rdb.streams import HAS_USUAL_FIELDS, UNKNOWN_COUNT
 from quorate.rdb.values import (
@@ -24,7 +25,6 @@ from quorate.rdb.values import (
     HistoryItem,
     StreamItem,
     item_bytes,
-    split_id,
 )
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
@@ -193,7 +193,7 @@ class _Nodes:
     """
 
     def __init__(self) -> None:
-        self.first_id = bytes(16)
+        self.first_id = MIN_ID
         self._length = 0
         self._closed: list[tuple[bytes, bytes]] = []
         self._open: list[EntryItem] = []

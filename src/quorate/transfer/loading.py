@@ -4,14 +4,8 @@ from itertools import chain
 
 from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
-from quorate.rdb.values import (
-    ConsumerItem,
-    EntryItem,
-    GroupItem,
-    HistoryItem,
-    StreamItem,
-    format_id,
-)
+from quorate.protocol.stream_ids import format_id
+from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,

@@ -19,11 +19,11 @@ from quorate.kv.data.list_value import List
 from quorate.kv.data.script_store import Library
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.ids import MIN_ID
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
 from quorate.kv.old_levels import level1
 from quorate.protocol.levels import Since
+from quorate.protocol.stream_ids import MIN_ID
 from quorate.rdb.values import (
     CollectionValue,
     Field,

@@ -12,8 +12,9 @@ from tests.transfer.test_snapshot_records import Connection, keys_of
 
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.protocol.replies import OK, ErrorReply
+from quorate.protocol.stream_ids import make_id
 from quorate.rdb.scanner import MAX_STRING_BYTES
-from quorate.rdb.values import EntryItem, HistoryItem, make_id
+from quorate.rdb.values import EntryItem, HistoryItem
 from quorate.rdb.writer import dump_hash, dump_list, dump_string
 
 VALUE = dump_string(b"v")

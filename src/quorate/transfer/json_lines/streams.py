@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from quorate.protocol.stream_ids import MIN_ID, format_id, make_id
 from quorate.rdb.values import (
     Delivery,
     EntryItem,
@@ -11,14 +12,11 @@ from quorate.rdb.values import (
     HistoryItem,
     StreamItem,
     consumer_items,
-    format_id,
-    make_id,
 )
 from quorate.transfer.json_lines import values
 from quorate.transfer.json_lines.values import LineError, shown, wrong
 
 _match_id = re.compile(r"([0-9]{1,20})-([0-9]{1,20})").fullmatch
-_ZERO_ID = make_id(0, 0)
 
 _Object = dict[str, Any]
 
@@ -27,7 +25,7 @@ class StreamLines:
     """The lines of one stream so far. Methods raise `LineError`."""
 
     def __init__(self) -> None:
-        self._top_id = _ZERO_ID
+        self._top_id = MIN_ID
         self._length = 0
         self._has_history = False
         self._groups: set[bytes] = set()
@@ -40,7 +38,7 @@ class StreamLines:
             items.append(self._history(line["history"]))
         elif not self._has_history and (is_last or line.get("groups")):
             self._has_history = True
-            items.append(HistoryItem(self._top_id, self._length, _ZERO_ID))
+            items.append(HistoryItem(self._top_id, self._length, MIN_ID))
         for group, where in _objects(line, "", "groups", "name last_id entries_read"):
             items.append(self._group(group, where))
         names = "group name seen_at_ms active_at_ms pending"

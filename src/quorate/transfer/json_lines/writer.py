@@ -8,14 +8,8 @@ from itertools import chain, pairwise
 
 import msgspec
 
-from quorate.rdb.values import (
-    ConsumerItem,
-    EntryItem,
-    GroupItem,
-    HistoryItem,
-    StreamItem,
-    format_id,
-)
+from quorate.protocol.stream_ids import format_id
+from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,

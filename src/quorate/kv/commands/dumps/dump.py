@@ -11,7 +11,6 @@ from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.list_value import List
 from quorate.kv.data.set_value import Set
 from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.ids import ID_BYTES
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.data.values import String, Value
 from quorate.kv.parts import release
@@ -19,6 +18,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply
+from quorate.protocol.stream_ids import ID_BYTES
 from quorate.rdb import writer
 from quorate.rdb.values import ConsumerItem, EntryItem, StreamItem
 from quorate.slices import in_parts

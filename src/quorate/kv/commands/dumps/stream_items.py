@@ -14,13 +14,13 @@ from quorate.kv.data.streams.groups import (
     Group,
     PendingEntry,
 )
-from quorate.kv.data.streams.ids import MIN_ID
 from quorate.kv.data.streams.rows import ROW_STEPS
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.stream_ids import MIN_ID
 from quorate.rdb.values import (
     ConsumerItem,
     EntryItem,
