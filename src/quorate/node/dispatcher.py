@@ -12,7 +12,6 @@ from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
-from quorate.node.blocking.clients import BlockedClients
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
@@ -24,7 +23,7 @@ from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Waiter, deadline_after
-from quorate.node.messages.broker import Broker
+from quorate.node.listeners import Listeners
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
@@ -34,7 +33,6 @@ from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving.shedding import LOADING, Shedding
 from quorate.node.tracking.marking import marked
-from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.wire.resp_reply import encode_error
 
@@ -59,11 +57,9 @@ class Dispatcher:
         waits: WaitList,
         pending: PendingRequests,
         backups: Backups,
-        blocked: BlockedClients,
+        listeners: Listeners,
         memory: ClientMemory,
-        broker: Broker,
         connections: dict[int, Connection],
-        trackers: Trackers,
     ) -> None:
         self._node = node
         self._gateway = GatewayParts(
@@ -73,9 +69,7 @@ class Dispatcher:
             pending.slow_writes,
             memory,
             connections,
-            blocked=blocked,
-            broker=broker,
-            trackers=trackers,
+            listeners,
         )
         self.killed = self._gateway.killed
         self.retry_notice = RetryNotice()
@@ -88,7 +82,8 @@ class Dispatcher:
         self._waits = waits
         self._pending = pending
         self._backups = backups
-        self._blocked = blocked
+        self._blocked = listeners.blocked
+        self._trackers = listeners.trackers
         self._memory = memory
         self._audit = self._gateway.audit
         self._long_requests = self._gateway.long_requests
@@ -118,7 +113,6 @@ class Dispatcher:
             self._long_requests[connection.id].cancel()
             self._end_job(connection)
         self._monitors.remove(connection)
-        self._gateway.trackers.stop(connection)
         if connection.running[Write] and not connection.state.muted_requests:
             self._node.statistics.disconnects_during_write += 1
             self._audit += self.retry_notice.reply_lost(connection.addresses[0])
@@ -323,7 +317,7 @@ class Dispatcher:
             request = marked(request, command, tracker)
         slot = self._pending.add(connection, request, size=size, now=now)
         if tracker is not None and isinstance(request, SessionOperation) and tracker.tracks_reads:
-            self._gateway.trackers.invalidate_all(tracker)  # its reply may be an old, stored one
+            self._trackers.invalidate_all(tracker)  # its reply may be an old, stored one
         slot.measure(command, arguments, size)
         if barrier is not None:
             finish = barrier.finish
@@ -331,7 +325,7 @@ class Dispatcher:
 
     def _block(self, waiter: Waiter, now: int) -> None:
         """Begins a call that may wait for an element; a long one when its parsing job ends."""
-        self._gateway.trackers.cover_waiter(waiter)
+        self._trackers.cover_waiter(waiter)
         job = self._long_requests.get(waiter.connection.id)
         if job is None:
             self._blocked.begin(waiter, now)

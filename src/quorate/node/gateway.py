@@ -27,6 +27,7 @@ from quorate.node.connections.stalled import stalled_connections
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
+from quorate.node.listeners import Listeners
 from quorate.node.messages.broker import Broker
 from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.monitoring.meter import Meter
@@ -63,11 +64,8 @@ class Gateway:
 
     Attributes:
         meter: measures the node's commands.
-        interest: the keys on which its clients depend.
         node_writes: takes the writes of the node that are never abandoned.
-        trackers: the connections with `CLIENT TRACKING`.
-        blocked: the clients that wait for an element.
-        broker: has the subscribers.
+        listeners: the clients that wait for what others write.
         shedding: moves clients to other nodes while this one cannot serve.
     """
 
@@ -85,14 +83,12 @@ class Gateway:
         self.meter: Meter = node.meter
         self._traffic = node.meter.client_traffic
         self._monitors = node.meter.monitors
-        self.interest = KeyInterest()
         self._limits = limits
         self._parser = Parser(COMMAND_TABLE, limits)
         self._memory = ClientMemory(limits)
         self._pushes = self._memory.pushes
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # those that can make progress now
-        self.trackers = Trackers(self._connections, self.interest, limits.tracking_bytes)
         self._connection_ids = count(first_connection_id(replica.raft.me))
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
@@ -113,27 +109,7 @@ class Gateway:
             user_reads=self._user_reads,
         )
         self._backups = Backups(replica, self._waits)
-        self.blocked = BlockedClients(
-            replica,
-            serving=node.overview.serving,
-            statistics=node.statistics,
-            parser=self._parser,
-            authorizer=self._authorizer,
-            waits=self._waits,
-            pending=self._pending,
-            interest=self.interest,
-        )
-        self.broker = Broker(
-            replica,
-            node.overview,
-            node.meter,
-            self._known,
-            limits,
-            process=own_session.process,
-            pending=self._pending,
-            waits=self._waits,
-            pushes=self._pushes,
-        )
+        self.listeners = self._new_listeners(own_session.process)
         self._login_watch = LoginWatch(node.logins, self._connections)
         self._admin_setter = AdminSetter(self._known, self._pending, limits)
         self._dispatcher = Dispatcher(
@@ -143,11 +119,9 @@ class Gateway:
             waits=self._waits,
             pending=self._pending,
             backups=self._backups,
-            blocked=self.blocked,
+            listeners=self.listeners,
             memory=self._memory,
-            broker=self.broker,
             connections=self._connections,
-            trackers=self.trackers,
         )
         self._responder = Responder(
             self._active,
@@ -159,6 +133,32 @@ class Gateway:
             self._connections,
         )
         self.shedding = self._dispatcher.shedding
+
+    def _new_listeners(self, process: bytes) -> Listeners:
+        node, interest = self._node, KeyInterest()
+        blocked = BlockedClients(
+            self._replica,
+            serving=node.overview.serving,
+            statistics=node.statistics,
+            parser=self._parser,
+            authorizer=self._authorizer,
+            waits=self._waits,
+            pending=self._pending,
+            interest=interest,
+        )
+        broker = Broker(
+            self._replica,
+            node.overview,
+            node.meter,
+            self._known,
+            self._limits,
+            process=process,
+            pending=self._pending,
+            waits=self._waits,
+            pushes=self._pushes,
+        )
+        trackers = Trackers(self._connections, interest, self._limits.tracking_bytes)
+        return Listeners(interest, blocked, broker, trackers)
 
     # ------------------------------------------------------------------ connections
 
@@ -234,8 +234,7 @@ class Gateway:
         connection = self._connections.get(connection_id)
         if connection is None:
             return
-        self.blocked.forget(connection)
-        self.broker.forget(connection)
+        self.listeners.forget(connection)
         self._waits.end(connection, now)
         self._reads.forget(connection)
         self._dispatcher.forget(connection)
@@ -292,12 +291,12 @@ class Gateway:
     def leave(self) -> None:
         """Closes blocked clients and extends no deadline any more: the node is shutting down."""
         self._pending.leave()
-        self.blocked.close_all()
+        self.listeners.blocked.close_all()
 
     @property
     def waiting_since(self) -> int | None:
         """When the timeout of the oldest request began; None if everything is answered."""
-        return earliest(self._timeouts.waiting_since, self.blocked.waiting_since)
+        return earliest(self._timeouts.waiting_since, self.listeners.blocked.waiting_since)
 
     def withhold_data(self, refusal: bytes, now: int) -> None:
         """Stops sending data from the state to clients. Pass the refusal to `advance` too.
@@ -425,16 +424,10 @@ class Gateway:
         if report.ticket in self._user_reads.waiting:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
-        elif report.ticket in self.broker.barriers:
-            self.broker.barrier_reached(report.ticket)
+        elif report.ticket in self.listeners.broker.barriers:
+            self.listeners.broker.barrier_reached(report.ticket)
         else:
             self._pending.take_report(report, now)
-
-    def machine_replaced(self, now: int) -> None:
-        """Handles the first machine, or one from a snapshot: events before it may be missing."""
-        self.trackers.finish_all()
-        self.blocked.machine_replaced()
-        self.broker.machine_replaced(now)
 
     def work_measured(self, event: WorkMeasured) -> None:
         """Updates the estimated cost of a write that may be slow."""
@@ -476,15 +469,10 @@ class Gateway:
         if self._backups.deadline is not None:
             self._backups.expire(now)
         self._waits.end_due(now)
-        if self.broker.is_used:
-            self.broker.advance(ready, now, is_refusing=refusal is not None)
-        dispatcher = self._dispatcher
-        if self._monitors.count:
-            dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
-        if self.trackers.is_used:
-            self.trackers.advance(can_serve=refusal is None and not self.shedding.obstacle)
+        self._prepare_pushes(ready, now, is_refusing=refusal is not None)
         if self._is_quiet(now, can_submit=can_submit):
             return False
+        dispatcher, blocked = self._dispatcher, self.listeners.blocked
         if self._memory.is_at_a_limit:
             self._evict_stalled(ready, now)
         if self._pushes.has_overflowed:
@@ -502,8 +490,8 @@ class Gateway:
         self._responder.send_settled(ready, now)
         if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
             self._close_killed(ready, now)
-        if self.blocked.is_active:  # after the kills, so that no element goes to a killed client
-            self.blocked.advance(ready, now)
+        if blocked.is_active:  # after the kills, so that no element goes to a killed client
+            blocked.advance(ready, now)
         self._responder.serve_active(ready, now)
         if self._pushes.due:
             self._responder.send_pushes(ready, now)
@@ -517,28 +505,16 @@ class Gateway:
             self._active
             or self._reporter.is_paused
             or self._reads.needs_state
-            or (self.trackers.is_used and self.trackers.needs_turn)
             or self._dispatcher.has_effects
             or self._pushes.has_overflowed
-            or (self.broker.is_used and self.broker.has_work)
             or ((self._reads.wanting_room or self._pushes.due) and self._memory.has_room_next_turn)
         ):
             return now
         due = earliest(self._timeouts.deadline(now), self._pending.retry_deadline())
         due = earliest(due, self._memory.deadline())
         due = earliest(due, self._backups.deadline)
-        if self.blocked.is_active:
-            due = earliest(due, self.blocked.deadline(now))
+        due = earliest(due, self.listeners.deadline(now))
         return earliest(due, self._waits.deadline())
-
-    @property
-    def has_listeners(self) -> bool:
-        """Whether clients wait for what others write, so that entries should be applied soon."""
-        return (
-            self.interest.is_active
-            or self.blocked.is_active
-            or (self.broker.is_used and self.broker.is_listening)
-        )
 
     @property
     def has_answers(self) -> bool:
@@ -558,13 +534,23 @@ class Gateway:
             for connection_id in self._login_watch.review():
                 self.finish_connection(connection_id)
 
+    def _prepare_pushes(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
+        """Queues messages and invalidations, and ends the clients that may get no more."""
+        broker, trackers = self.listeners.broker, self.listeners.trackers
+        if broker.is_used:
+            broker.advance(ready, now, is_refusing=is_refusing)
+        if self._monitors.count:
+            self._dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
+        if trackers.is_used:
+            trackers.advance(can_serve=not is_refusing and not self.shedding.obstacle)
+
     def _is_quiet(self, now: int, *, can_submit: bool) -> bool:
         """Whether there is nothing to do for any client, as on most followers."""
         return (
             not self._active
             and not self._dispatcher.has_effects
             and not self._reads.wanting_room
-            and not self.blocked.is_active
+            and not self.listeners.blocked.is_active
             and not self._pushes.size
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)

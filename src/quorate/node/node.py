@@ -15,19 +15,7 @@ from functools import partial
 import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
-from quorate.kv.blocking import Attempted
-from quorate.kv.data.events import (
-    AllKeysChanged,
-    KeyChanged,
-    KeysRead,
-    KeysTracked,
-    MessagesDropped,
-    Published,
-    ScriptLogged,
-    SettingsChanged,
-    SubscribersCounted,
-    WorkMeasured,
-)
+from quorate.kv.data.events import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
@@ -356,10 +344,10 @@ class Node:
         return NodeReady(ready, clients, quarantine)
 
     def _end_turn(self, clients: GatewayReady, now: int) -> None:
-        if self.gateway.trackers.is_used:
+        if self.gateway.listeners.trackers.is_used:
             self._deliver_events(clients, now)  # of the reads that were just answered
         self.gateway.end_turn(clients, now)
-        self.replica.want_commits(is_wanted=self.gateway.has_listeners)
+        self.replica.want_commits(is_wanted=self.gateway.listeners.is_listening)
         self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)
@@ -369,36 +357,24 @@ class Node:
         machine = machine_of(self.replica.state)
         if machine is not self._machine:  # the first one, or a snapshot has replaced it
             self._machine = machine
-            machine.report_keys(self.gateway.interest)
+            machine.report_keys(self.gateway.listeners.interest)
             machine.count_keys(self.meter.keys)
-            self.gateway.machine_replaced(now)
+            self.gateway.listeners.machine_replaced(now)
         for event in machine.take_events():
             if isinstance(event, WorkMeasured):
                 self.gateway.work_measured(event)
             elif isinstance(event, KeysRead):
                 self._cache.add_reads(event.key_hashes)
-            elif isinstance(event, Attempted):
-                self.gateway.blocked.turns.note(event)
-            elif isinstance(event, KeysTracked):
-                self.gateway.trackers.take_event(event)
-            elif isinstance(event, (KeyChanged, AllKeysChanged)):
-                self.gateway.trackers.take_event(event)
-                self.gateway.blocked.queues.take_event(event)
-            elif isinstance(event, Published):
-                self.gateway.broker.published(event)
-            elif isinstance(event, SubscribersCounted):
-                self.gateway.broker.counted(event, now)
-            elif isinstance(event, MessagesDropped):
-                self.gateway.broker.close_all("key-space events took too much work", now)
             elif isinstance(event, UsersChanged):
                 self._users.report(event.users)
             elif isinstance(event, SettingsChanged):
                 self.comparer.set_period(event.settings.compare_period_s)
                 self._cache.configure(event.settings)
-            else:
-                assert isinstance(event, ScriptLogged)
+            elif isinstance(event, ScriptLogged):
                 if line := self._script_log.line_for(event.text, now):
                     clients.audit = (*clients.audit, line)
+            else:
+                self.gateway.listeners.take_event(event, now)
 
     def _compare_replicas(self, now: int) -> list[Envelope]:
         """Quarantines this node if it differs from a majority; returns its reports."""

@@ -172,8 +172,8 @@ def test_nothing_remains_of_the_last_tracker(cluster, ending):
         client.send(ending)
     assert counts(observer) == [0, 0, 0, 0]
     gateway = cluster.followers[0].node.gateway
-    assert not gateway.interest.is_active
-    assert not gateway.trackers.is_used
+    assert not gateway.listeners.interest.is_active
+    assert not gateway.listeners.trackers.is_used
 
 
 def test_prefixes_have_limits(cluster):

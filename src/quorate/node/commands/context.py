@@ -9,7 +9,6 @@ from quorate.node.auth.known_users import KnownUsers
 from quorate.node.auth.logins import Logins
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
-from quorate.node.blocking.clients import BlockedClients
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
@@ -18,7 +17,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.messages.broker import Broker
+from quorate.node.listeners import Listeners
 from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView, Overview
@@ -26,7 +25,6 @@ from quorate.node.monitoring.sources import Sources
 from quorate.node.parsing.definition import CommandResult, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.requests.slow_writes import SlowWrites
-from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics
@@ -93,20 +91,17 @@ class GatewayParts:
         slow_writes: SlowWrites,
         memory: ClientMemory,
         connections: dict[int, Connection],
-        *,
-        blocked: BlockedClients,
-        broker: Broker,
-        trackers: Trackers,
+        listeners: Listeners,
     ) -> None:
         self.parser = parser
         self.authorizer = authorizer
         self.backups = backups
-        self.blocked = blocked
+        self.blocked = listeners.blocked
         self.slow_writes = slow_writes
         self.memory = memory
-        self.broker = broker
+        self.broker = listeners.broker
         self.connections = connections
-        self.trackers = trackers
+        self.trackers = listeners.trackers
         self.long_requests: dict[int, RequestJob] = {}
         self.killed: list[int] = []
         self.audit: list[str] = []

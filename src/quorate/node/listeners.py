@@ -1,0 +1,85 @@
+"""The clients that wait for what others write: blocked clients, subscribers and trackers.
+
+All three are local to a node, and live on the events of its machine. A node without such clients
+pays a few tests for each turn.
+"""
+
+from quorate.kv.blocking import Attempted
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events import (
+    AllKeysChanged,
+    Event,
+    KeyChanged,
+    KeysTracked,
+    MessagesDropped,
+    Published,
+    SubscribersCounted,
+)
+from quorate.node.blocking.clients import BlockedClients
+from quorate.node.connections.connection import Connection
+from quorate.node.messages.broker import Broker
+from quorate.node.tracking.trackers import Trackers
+
+
+class Listeners:
+    """Gives events to the three kinds of clients.
+
+    Attributes:
+        interest: the keys on which blocked clients and trackers depend.
+        blocked: the clients that wait for an element.
+        broker: has the subscribers.
+        trackers: the connections with `CLIENT TRACKING`.
+    """
+
+    def __init__(
+        self, interest: KeyInterest, blocked: BlockedClients, broker: Broker, trackers: Trackers
+    ) -> None:
+        self.interest = interest
+        self.blocked = blocked
+        self.broker = broker
+        self.trackers = trackers
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether any client waits for events, so that entries should be applied soon."""
+        return (
+            self.interest.is_active
+            or self.blocked.is_active
+            or (self.broker.is_used and self.broker.is_listening)
+        )
+
+    def take_event(self, event: Event, now: int) -> None:
+        if isinstance(event, (KeyChanged, AllKeysChanged)):
+            self.trackers.take_event(event)
+            self.blocked.queues.take_event(event)
+        elif isinstance(event, Published):
+            self.broker.published(event)
+        elif isinstance(event, Attempted):
+            self.blocked.turns.note(event)
+        elif isinstance(event, KeysTracked):
+            self.trackers.take_event(event)
+        elif isinstance(event, SubscribersCounted):
+            self.broker.counted(event, now)
+        else:
+            assert isinstance(event, MessagesDropped)
+            self.broker.close_all("key-space events took too much work", now)
+
+    def machine_replaced(self, now: int) -> None:
+        """Handles the first machine, or one from a snapshot: events before it may be missing."""
+        self.trackers.finish_all()
+        self.blocked.machine_replaced()
+        self.broker.machine_replaced(now)
+
+    def forget(self, connection: Connection) -> None:
+        """Removes a client that has disconnected, before its wait is ended."""
+        self.blocked.forget(connection)
+        self.broker.forget(connection)
+        self.trackers.stop(connection)
+
+    def deadline(self, now: int) -> int | None:
+        """Returns when one of the three has something to do."""
+        if (self.trackers.is_used and self.trackers.needs_turn) or (
+            self.broker.is_used and self.broker.has_work
+        ):
+            return now
+        return self.blocked.deadline(now) if self.blocked.is_active else None
