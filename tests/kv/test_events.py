@@ -5,6 +5,7 @@ from tests.kv.server import Server
 
 from quorate.kv.acl.user_changes import SetAdmin
 from quorate.kv.acl.users import FIRST_USERS, UsersChanged, hash_password
+from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import (
     AllKeysChanged,
@@ -17,6 +18,7 @@ from quorate.kv.data.events import (
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.machine import KeyValueMachine
+from quorate.kv.query import Query
 
 LOGGING = "redis.log(redis.LOG_DEBUG, 'dropped') redis.log(redis.LOG_NOTICE, 'kept') "
 FIRST_EVENTS = [UsersChanged(FIRST_USERS), SettingsChanged(ClusterSettings())]
@@ -121,3 +123,17 @@ def test_key_is_reported_until_each_request_for_it_is_removed(server, interest):
     assert changes_after(server, "SET", "k", "v") == [KeyChanged(b"k")]
     interest.remove(None)
     assert not changes_after(server, "SET", "k", "v")
+
+
+@pytest.mark.usefixtures("interest")
+def test_author_of_a_write_changes_nothing_that_is_replicated(server):
+    """With `NOLOOP`, the client's node counted more work for a `SET` than the other nodes did.
+
+    It would have ended an entry at another command.
+    """
+    other = Server()
+    server.machine.query(Query(INTERNAL.commands[b"AUTHOR"], [b"AUTHOR", b"0", b"7"]))
+    assert changes_after(server, "SET", "k", "v" * 500) == [KeyChanged(b"k", 7)]
+    other.write("SET", "k", "v" * 500)
+    assert server.machine.entry_steps == other.machine.entry_steps
+    assert changes_after(server, "SET", "k", "v") == [KeyChanged(b"k")]

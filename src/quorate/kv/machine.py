@@ -168,11 +168,12 @@ class KeyValueMachine:
             and is_short
             and self._trusts_anonymous
             and not keyspace.is_full
-            and not (keyspace.notifier.reports_sets or keyspace.events.writer)
+            and not keyspace.notifier.reports_sets
             and len(decoded.value) <= keyspace.max_value_bytes
         ):
             # By far the most frequent: this saves a call. It fits into the margin of `maxmemory`.
             keyspace.databases[0].set(decoded.key, decoded.value)
+            keyspace.events.writer = 0
             if keyspace.marks.has_table:
                 keyspace.marks.note_use(crc32(decoded.key))
             if self._level >= Since.WORK_CEILING:
