@@ -3,7 +3,8 @@
     python -m benchmarks.waiters [--idle 1000] [--jobs 120] [--rate 20]
 
 Jobs are pushed on the leader of three nodes. A job's time runs from sending its `RPUSH` to the
-reply of a `BLPOP`, so it includes the commit of the push.
+reply of a `BLPOP`, so it includes the commit of the push. Times are medians, and the leader's share
+comes first.
 """
 
 import argparse
@@ -74,16 +75,20 @@ async def measure_jobs(
     attempts = await total(servers, "blocked_attempts")
     async with connect(cluster.servers[0]) as producer:
         await producer.ping()
+        pushes_ms: list[float] = []
         for _ in range(jobs):
             await asyncio.sleep(1 / rate)
-            await producer.rpush(name, time.perf_counter())
+            began = time.perf_counter()
+            await producer.rpush(name, began)
+            pushes_ms.append(1000 * (time.perf_counter() - began))
     results = [await done.get() for _ in range(jobs)]
     attempts = await total(servers, "blocked_attempts") - attempts
     times_ms = [1000 * seconds for _, seconds in results]
     counts = Counter(server for server, _ in results)
     shares = ", ".join(f"{counts[server] / jobs:.0%}" for server in servers)
     median_ms, slow_ms = statistics.median(times_ms), statistics.quantiles(times_ms, n=10)[-1]
-    print(f"| {name} | {median_ms:.1f} | {slow_ms:.1f} | {attempts / jobs:.2f} | {shares} |")
+    times = f"{statistics.median(pushes_ms):.1f} | {median_ms:.1f} | {slow_ms:.1f}"
+    print(f"| {name} | {times} | {attempts / jobs:.2f} | {shares} |")
     await stop(workers, [*clients.values()])
 
 
@@ -97,8 +102,8 @@ async def stop(tasks: list[asyncio.Task[None]], clients: list[redis.Redis]) -> N
 
 async def measure(cluster: Quorate, *, idle: int, jobs: int, rate: float) -> None:
     servers = cluster.servers
-    print("| waiters on | median, ms | 90 %, ms | attempts per job | shares, leader first |")
-    print("|---|---|---|---|---|")
+    print("| waiters on | push, ms | job, ms | job, 90 % | attempts per job | shares |")
+    print("|---|---|---|---|---|---|")
     for name, some in (("leader", servers[:1]), ("follower", servers[1:2]), ("all", servers)):
         await measure_jobs(cluster, name, some, jobs=jobs, rate=rate)
     await measure_idle(cluster, idle)
