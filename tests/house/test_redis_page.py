@@ -1,42 +1,62 @@
-"""Each command of Redis 7.2 is either in Quorate or in docs/reference/differences.md."""
+"""Each command and subcommand of Redis 7.2 is either in Quorate or in differences.md."""
 
 import re
-from collections import Counter
 from contextlib import closing
 from pathlib import Path
 
+import pytest
 from tests.kv.redis_server import needs_redis, running_redis
+from tests.node.cluster import Cluster
+from tests.node.commands.both import as_dict
 
 from quorate.node.commands.catalogue import COMMANDS
-from quorate.node.parsing.missing_commands import MISSING_COMMANDS
+from quorate.node.parsing.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.wire.announcement import LEVELS, Levels
 
 PAGE = Path(__file__).parents[2] / "docs/reference/differences.md"
-NEW_IN_7_2 = {"WAITAOF"}
-"""What the installed Redis 7.0 may lack."""
+PRESENT = {name for each in COMMANDS.values() for name in (each.name, *each.subcommand_rules())}
 
 
-def missing_commands():
-    """Returns the names in the first column of the table."""
+def listed_as_missing():
+    """Returns the names in the first column of the table, as in `save` and `client|pause`."""
     table = PAGE.read_text().split("\n## Missing commands\n")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (`[^|]+) \|", table, re.MULTILINE)
-    return re.findall(r"`([^`]+)`", " ".join(rows))
+    return [name.lower().replace(" ", "|") for name in re.findall(r"`([^`]+)`", " ".join(rows))]
+
+
+def is_in_7_2(docs):
+    return [int(number) for number in docs[b"since"].split(b".")] < [7, 3]
+
+
+@pytest.fixture(scope="module")
+def of_redis():
+    """The names of the commands and subcommands of Redis 7.2, from a server that may be newer."""
+    with running_redis() as connect, closing(connect()) as redis:
+        commands = as_dict(redis.execute("COMMAND", "DOCS"))
+    for docs in [*commands.values()]:
+        commands |= as_dict(as_dict(docs).get(b"subcommands", []))
+    return {name.decode() for name, docs in commands.items() if is_in_7_2(as_dict(docs))}
 
 
 def test_missing_commands_are_missing():
-    repeated = [name for name, count in Counter(missing_commands()).items() if count > 1]
-    assert not repeated
-    existing = {name.decode() for name in COMMANDS} & set(missing_commands())
-    assert not existing, f"Quorate has {existing}: remove them from docs/reference/differences.md"
-    assert {name.lower() for name in missing_commands()} == MISSING_COMMANDS
+    assert sorted(listed_as_missing()) == sorted(MISSING_COMMANDS | MISSING_SUBCOMMANDS)
+    assert not PRESENT.intersection(listed_as_missing())
 
 
 @needs_redis()
-def test_all_missing_commands_are_listed():
-    with running_redis() as connect, closing(connect()) as redis:
-        docs = redis.execute("COMMAND", "DOCS")
-    commands = NEW_IN_7_2 | {
-        name.decode().upper()
-        for name, fields in zip(docs[::2], docs[1::2], strict=True)
-        if fields[fields.index(b"since") + 1] < b"7.3"
-    }
-    assert set(missing_commands()) == commands - {name.decode() for name in COMMANDS}
+def test_all_missing_commands_are_listed(of_redis):
+    """A missing command stands for its subcommands."""
+    missing = {name for name in of_redis - PRESENT if name.rpartition("|")[0] in {"", *PRESENT}}
+    assert set(listed_as_missing()) == missing
+
+
+@needs_redis()
+@pytest.mark.parametrize("level", [4, LEVELS.highest])
+def test_rules_may_name_all_that_redis_has(of_redis, level):
+    """So users can be copied from a Redis, also before the cluster has the commands."""
+    cluster = Cluster(1, levels=LEVELS if level == LEVELS.highest else Levels(1, level))
+    client = cluster.run_until_led().connect()
+    for sign in "+-":
+        client.send("ACL", "SETUSER", "app", "reset", *(sign + name for name in sorted(of_redis)))
+        cluster.settle()
+        assert client.take_replies() == [b"OK"]

@@ -45,6 +45,7 @@ def test_keys_of_each_call(both, shared):
         if name not in containers
         for call in calls_of(both.redis, name)
         if call != ["pfmerge", "key-0"]  # Redis misses that key
+        if "STREAMS" not in call or (len(call) - call.index("STREAMS")) % 2  # an id for each key
     ]
     assert len(calls) > 500
     replies = {(*call,): both.each("COMMAND", "GETKEYSANDFLAGS", *call) for call in calls}
