@@ -13,6 +13,7 @@ from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
+from quorate.node.commands.subscriptions import continue_subscribing
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
 from quorate.node.connections.memory import ClientMemory
@@ -120,7 +121,13 @@ class Dispatcher:
     def read_requests(self, connection: Connection, now: int) -> None:
         """Handles parsed requests, as many as the connection's limits allow."""
         self._pending.begin_chunk()
-        while connection.unread and not connection.is_full:
+        while connection.unread and (
+            not connection.is_full
+            or (
+                connection.awaits_confirmation
+                and continue_subscribing(connection, self._gateway, now)
+            )
+        ):
             arguments = connection.unread.popleft()
             try:
                 if len(arguments) <= MANY_ARGUMENTS and connection.state.job is None:

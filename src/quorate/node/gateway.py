@@ -470,7 +470,8 @@ class Gateway:
             self._backups.expire(now)
         self._waits.end_due(now)
         self._prepare_pushes(ready, now, is_refusing=refusal is not None)
-        if self._is_quiet(now, can_submit=can_submit):
+        broker = self.listeners.broker
+        if self._is_quiet(now, can_submit=can_submit) and not broker.has_changes:
             return False
         dispatcher, blocked = self._dispatcher, self.listeners.blocked
         if self._memory.is_at_a_limit:
@@ -497,6 +498,8 @@ class Gateway:
             self._responder.send_pushes(ready, now)
         self._relay_commands(ready)
         dispatcher.hand_over(ready)
+        if broker.is_used and not is_reporting:
+            broker.write_counts(now, can_submit=can_submit)
         return not is_reporting and self._pending.submit(now, can_submit=can_submit)
 
     def deadline(self, now: int) -> int | None:

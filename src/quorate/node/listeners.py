@@ -52,17 +52,13 @@ class Listeners:
         if isinstance(event, (KeyChanged, AllKeysChanged)):
             self.trackers.take_event(event)
             self.blocked.queues.take_event(event)
-        elif isinstance(event, Published):
-            self.broker.published(event)
         elif isinstance(event, Attempted):
             self.blocked.turns.note(event)
         elif isinstance(event, KeysTracked):
             self.trackers.take_event(event)
-        elif isinstance(event, SubscribersCounted):
-            self.broker.counted(event, now)
         else:
-            assert isinstance(event, MessagesDropped)
-            self.broker.close_all("key-space events took too much work", now)
+            assert isinstance(event, (Published, SubscribersCounted, MessagesDropped))
+            self.broker.take_event(event, now)
 
     def machine_replaced(self, now: int) -> None:
         """Handles the first machine, or one from a snapshot: events before it may be missing."""

@@ -48,6 +48,19 @@ def test_subscription_is_confirmed_only_when_its_own_node_has_applied_it(cluster
     assert client.take_replies() == [[b"subscribe", b"news", 2], [b"message", b"news", b"late"]]
 
 
+def test_publish_does_not_overtake_subscriptions_that_its_node_has_received(cluster):
+    """Django Channels subscribes twice, waits for no confirmation, and publishes at once."""
+    follower = cluster.followers[0]
+    client, publisher = follower.connect(), follower.connect()
+    client.send("SUBSCRIBE", "member")
+    follower.turn()
+    client.send("SUBSCRIBE", "group")
+    publisher.send("PUBLISH", "group", "m")
+    cluster.run(SECOND // 4)
+    assert publisher.take_replies() == [1]
+    assert payloads(client) == [1, 2, b"m"]
+
+
 def test_ping_is_answered_behind_all_earlier_messages(cluster, call, subscribe):
     follower = cluster.followers[0]
     client = subscribe(follower)

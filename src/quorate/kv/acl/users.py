@@ -93,7 +93,7 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", used(arguments))
 
     def check_channels(
-        self, command: Definition, arguments: list[bytes], level: int | None
+        self, command: Definition, arguments: list[bytes], level: int | None = None
     ) -> None:
         """Does what `check` does, for a user that may run all commands on all keys."""
         if command.channel_right:

@@ -10,12 +10,12 @@ from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
 from quorate.kv.table.access import MAX_CHANNEL_BYTES
-from quorate.node.commands.context import NodeContext
+from quorate.node.commands.context import GatewayParts, NodeContext
+from quorate.node.connections.connection import Connection
 from quorate.node.connections.request_sizes import MANY_ARGUMENTS, longest_argument
 from quorate.node.connections.requests import Immediate
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.parsing.definition import CommandResult, NodeFamily
-from quorate.node.parsing.parser import Arguments
 from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
@@ -71,26 +71,32 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
         raise CommandError(f"{what} exceeds maximum allowed size ({limit} bytes)")
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)
-    broker.request(connection, kind, names, joins=joins)
-    if not (connection.unread and _may_share_wait(context, connection.unread[0])):
-        broker.wait(connection, context.now)
+    broker.request(connection, kind, names, context.now, joins=joins)
     return _NO_REPLY
 
 
-def _may_share_wait(context: NodeContext, following: Arguments) -> bool:
-    """Whether the next request is a subscription command that will be accepted at once.
+def continue_subscribing(connection: Connection, gateway: GatewayParts, now: int) -> bool:
+    """Ends the wait for confirmations if the next request is one more subscription command.
 
-    Then a pipeline of them takes one round through the log. An error would overtake the earlier
-    confirmations, and a command without names depends on their effect.
+    It has to be accepted at once, since an error would overtake the confirmations. It also has to
+    have names: otherwise it depends on the effect of the earlier commands.
+
+    Returns:
+        Whether the next request has to be handled now.
     """
-    if not 1 < len(following) <= MANY_ARGUMENTS or len(context.arguments) > MANY_ARGUMENTS:
+    last, following = connection.command, connection.unread[0]
+    if (
+        last is None
+        or last.group != SUBSCRIPTIONS.group
+        or not 1 < len(following) <= MANY_ARGUMENTS
+    ):
         return False
     command = SUBSCRIPTIONS.commands.get(following[0].upper())
     return (
         command is not None
-        and not context.connection.is_full
         and longest_argument(following) <= MAX_PATTERN_BYTES
-        and context.gateway.authorizer.admits_at_once(context.connection, command, following)
+        and gateway.authorizer.admits_at_once(connection, command, following)
+        and gateway.broker.interrupt_wait(connection, now)
     )
 
 

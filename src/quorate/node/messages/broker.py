@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events import Published, SubscribersCounted
+from quorate.kv.data.events import MessagesDropped, Published, SubscribersCounted
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.connections.connection import Connection
@@ -36,6 +36,10 @@ from quorate.node.requests.results import READ_UNAVAILABLE
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_error
+
+MAX_UNCONFIRMED: Final = 1_000
+"""With this many changes under way, the next subscription command of a connection waits."""
+_READ_AHEAD_BYTES: Final = 4_096
 
 NOT_CONFIRMED: Final = encode_error(
     "NOTEXECUTED", "this node cannot confirm a change of subscriptions now: connect again"
@@ -89,10 +93,10 @@ class Broker:
         self._rows = OwnRows(
             replica.raft.me,
             process,
-            pending.node_writes,
+            pending,
             self._delivery,
             on_change=self._changed,
-            on_loss=partial(self.close_all, "the cluster no longer counts them"),
+            on_loss=partial(self._close_all, "the cluster may no longer count them"),
         )
         self._reviewed_users = users.users
         self._cannot_serve = False
@@ -101,9 +105,9 @@ class Broker:
     # ------------------------------------------------------------------ commands
 
     def request(
-        self, connection: Connection, kind: bytes, names: Sequence[bytes], *, joins: bool
+        self, connection: Connection, kind: bytes, names: Sequence[bytes], now: int, *, joins: bool
     ) -> None:
-        """Queues a subscription command. Without names, it leaves all topics of the kind."""
+        """Queues a subscription command, and lets its connection wait. No names stand for all."""
         subscriber = self._subscribers.get(connection.id)
         if subscriber is None:
             subscriber = self._subscribers[connection.id] = Subscriber(connection)
@@ -111,14 +115,19 @@ class Broker:
         confirmed: Sequence[bytes | None] = names or subscriber.names(kind) or [None]
         subscriber.unconfirmed += len(confirmed)
         self._rows.add(requested_changes(subscriber, kind, confirmed, joins=joins))
-
-    def wait(self, connection: Connection, now: int) -> None:
-        """Lets a connection wait until its requests are confirmed, or closes it with an error."""
-        subscriber = self._subscribers[connection.id]
         if self._cannot_serve:
             self._close(subscriber, now, NOT_CONFIRMED)
         else:
             self._begin_wait(subscriber, NOT_CONFIRMED, now)
+
+    def interrupt_wait(self, connection: Connection, now: int) -> bool:
+        """Lets a further subscription command follow unconfirmed ones, unless there are many."""
+        wait = connection.wait
+        if wait is None or self._subscribers[connection.id].unconfirmed >= MAX_UNCONFIRMED:
+            return False
+        wait.on_end = None
+        self._waits.end(connection, now)
+        return True
 
     def ping(self, connection: Connection, reply: bytes, now: int) -> None:
         """Answers the `PING` of a subscriber behind all messages that were published before it."""
@@ -141,6 +150,7 @@ class Broker:
     def _begin_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
         deadline = now + self._limits.command_timeout_us
         wait = Wait(WaitReason.SUBSCRIPTION, deadline, partial(self._end_wait, subscriber, error))
+        wait.input_bytes = 0 if subscriber.connection.unread else _READ_AHEAD_BYTES
         self._waits.begin(subscriber.connection, wait)
 
     def _end_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
@@ -197,10 +207,15 @@ class Broker:
 
     # ------------------------------------------------------------------ events
 
-    def published(self, message: Published) -> None:
-        self._delivery.add_message(message)
+    def take_event(self, event: Published | SubscribersCounted | MessagesDropped, now: int) -> None:
+        if isinstance(event, Published):
+            self._delivery.add_message(event)
+        elif isinstance(event, SubscribersCounted):
+            self._counted(event, now)
+        else:
+            self._close_all("key-space events took too much work", now)
 
-    def counted(self, event: SubscribersCounted, now: int) -> None:
+    def _counted(self, event: SubscribersCounted, now: int) -> None:
         self.is_used = True
         if event.node == self._replica.raft.me:
             self._rows.counted(event, now)
@@ -213,11 +228,11 @@ class Broker:
 
     def machine_replaced(self, now: int) -> None:
         """Closes the subscribers. The new machine's first events report the rows that it has."""
-        self.close_all("this node has skipped entries with a snapshot", now)
+        self._close_all("this node has skipped entries with a snapshot", now)
         self._rows.are_stale = False
         self._absent.clear()
 
-    def close_all(self, reason: str, now: int) -> None:
+    def _close_all(self, reason: str, now: int) -> None:
         """Closes every connection that has a subscription, because it may miss messages."""
         if self._delivery.subscribers:
             closed = [each for each in self._subscribers.values() if each.topics]
@@ -237,12 +252,17 @@ class Broker:
         return self._delivery.has_work or self._rows.has_work or bool(self._audit)
 
     @property
+    def has_changes(self) -> bool:
+        """Whether `write_counts` has something to write, once there is a leader."""
+        return self.is_used and self._rows.has_changes
+
+    @property
     def is_listening(self) -> bool:
         """Whether messages or confirmations depend on how soon this node applies entries."""
         return bool(self._delivery.subscribers) or self._rows.has_batch
 
     def advance(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
-        """Delivers some messages, and writes the counts."""
+        """Delivers some messages, and closes the subscribers that cannot stay."""
         obstacle = self._obstacle(is_refusing=is_refusing)
         if obstacle and not self._cannot_serve:
             self._stop_serving(obstacle, now)
@@ -252,13 +272,16 @@ class Broker:
         if self._delivery.has_work and not self._pushes.has_overflowed:
             self._delivery.advance(now)
         if self._delivery.waiting_bytes > self._limits.node_push_bytes:
-            self.close_all("messages arrive faster than this node can distribute them", now)
-        self._rows.advance(now)
+            self._close_all("messages arrive faster than this node can distribute them", now)
         if self._absent.since and not obstacle:
             self._absent.advance(now)
         if self._audit:
             ready.audit = (*ready.audit, *self._audit)
             self._audit.clear()
+
+    def write_counts(self, now: int, *, can_submit: bool) -> None:
+        """Puts the changes of this turn ahead of the clients' writes, which are submitted next."""
+        self._rows.advance(now, can_submit=can_submit)
 
     def _obstacle(self, *, is_refusing: bool) -> str:
         """Returns why the node cannot keep subscribers; empty if it can."""
@@ -267,7 +290,7 @@ class Broker:
         return self._overview.serving.obstacle or ("not the leader" if is_refusing else "")
 
     def _stop_serving(self, obstacle: str, now: int) -> None:
-        self.close_all(f"this node is {obstacle}", now)
+        self._close_all(f"this node is {obstacle}", now)
         for subscriber in [each for each in self._subscribers.values() if each.unconfirmed]:
             self._close(subscriber, now, NOT_CONFIRMED)
 

@@ -1,8 +1,12 @@
 """Keeps this node's rows in the replicated table equal to its subscribers.
 
-Changes of subscriptions wait here, and go into the log in batches, one batch at a time. A batch
-takes effect when this node applies it, in its place among the messages. So a subscriber gets every
-message behind its confirmation, and none that an earlier process of the node has seen.
+Changes of subscriptions go into the log in batches. A batch takes effect when this node applies it,
+in its place among the messages. So a subscriber gets every message behind its confirmation, and
+none that an earlier process of the node has seen.
+
+Many programs do not wait for the confirmation before they publish on another connection. So a batch
+waits for no earlier one, and goes into the session of the clients' writes, ahead of those of its
+turn.
 
 Rows hold absolute numbers. While the node has no subscriber, a write replaces all of its rows: any
 that exist are left from an earlier process, or from subscribers that were closed.
@@ -16,13 +20,16 @@ from typing import Final
 from quorate.kv.data.events import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
+from quorate.node.connections.connection import ReplySlot
 from quorate.node.messages.delivery import Delivery
-from quorate.node.messages.subscriber import Subscriber, SubscriptionChange
-from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
+from quorate.node.messages.subscriber import Subscriber, SubscriptionChange, leaving
+from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
+from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.replies import Reply
 
 MAX_BATCH_CHANGES: Final = 1_000
 MAX_BATCH_BYTES: Final = 256 * 1024
+MAX_BATCHES: Final = 32
 
 OnChange = Callable[[SubscriptionChange, bool, int], None]
 """Takes a change that has taken effect, whether the table has refused it, and the present time."""
@@ -32,13 +39,15 @@ class _Batch:
     """Changes on their way through the log and the queue of messages.
 
     Attributes:
-        write: None once this node has applied it, or if no count changes.
+        write: None if no count changes.
+        slot: gets the outcome of the write, unless that only drops stale rows.
         refused: the topics for which the table had no room.
     """
 
-    def __init__(self, changes: list[SubscriptionChange], write: CountSubscribers | None) -> None:
+    def __init__(self, changes: list[SubscriptionChange]) -> None:
         self.changes = changes
-        self.write = write
+        self.write: CountSubscribers | None = None
+        self.slot: ReplySlot | None = None
         self.refused: frozenset[bytes] = frozenset()
 
 
@@ -48,6 +57,7 @@ class OwnRows:
     Args:
         node: the id of this node.
         process: tells this process from all others of the node.
+        pending: takes the writes.
         delivery: has the subscribers, and orders the changes among the messages.
         on_change: called for each change, in order.
         on_loss: called with the present time if messages may have been missed. It has to end the
@@ -61,7 +71,7 @@ class OwnRows:
         self,
         node: int,
         process: bytes,
-        writes: NodeWrites,
+        pending: PendingRequests,
         delivery: Delivery,
         *,
         on_change: OnChange,
@@ -70,60 +80,81 @@ class OwnRows:
         self.are_stale = False
         self._node = node
         self._process = process
-        self._writes = writes
+        self._pending = pending
         self._delivery = delivery
         self._on_change = on_change
         self._on_loss = on_loss
         self._waiting: deque[Iterator[SubscriptionChange]] = deque()
-        self._batch: _Batch | None = None
+        self._in_log: deque[_Batch] = deque()  # the first one has a write
+        self._in_queue: deque[_Batch] = deque()
+        # What these batches lead to, each with the last batch that changes it.
+        self._counts: dict[bytes, tuple[int, _Batch]] = {}
+        self._joined: dict[tuple[Subscriber, bytes], tuple[bool, _Batch]] = {}
+        self._can_submit = False
         self._last_number = 0
 
     @property
-    def has_work(self) -> bool:
-        """Whether `advance` would begin a batch."""
-        return self._batch is None and (bool(self._waiting) or self.are_stale)
+    def has_batch(self) -> bool:
+        return bool(self._in_log or self._in_queue)
 
     @property
-    def has_batch(self) -> bool:
-        return self._batch is not None
+    def has_changes(self) -> bool:
+        return bool(self._waiting) or self.are_stale or self._has_timed_out
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `advance` would do anything."""
+        return self._has_timed_out or self._may_begin_batch
 
     def add(self, changes: Iterator[SubscriptionChange]) -> None:
         """Queues changes. The first is taken only when all earlier ones are in a batch."""
         self._waiting.append(changes)
 
-    def advance(self, now: int) -> None:
-        """Begins the next batch, if there is none under way."""
-        if not self.has_work:
-            return
-        changes = self._take_changes()
-        counts = self._counts_after(changes)
-        if not counts and not self.are_stale:
-            self._batch = _Batch(changes, None)
-            self._delivery.add_action(partial(self._complete, self._batch))
-            return
-        self._last_number += 1
-        token = b"%b/%d" % (self._process, self._last_number)
-        write = CountSubscribers(self._node, token, not self._delivery.subscribers, counts)
-        self._batch, self.are_stale = _Batch(changes, write), False
-        self._writes.add(encode_request(write), partial(self._answered, self._batch), now)
+    def advance(self, now: int, *, can_submit: bool) -> None:
+        """Begins the next batch. If `can_submit`, the clients' writes are submitted next."""
+        self._can_submit = can_submit
+        if self._has_timed_out:
+            self._on_loss(now)
+            self.are_stale = True
+        if self._may_begin_batch:
+            self._begin(_Batch(self._take_changes()), now)
 
     def counted(self, event: SubscribersCounted, now: int) -> None:
         """Handles a change of this node's rows, whatever has caused it."""
-        batch = self._batch
-        write = None if batch is None else batch.write
-        if batch is not None and write is not None and event.token == write.token:
-            batch.write, batch.refused = None, event.refused
-            self._delivery.add_action(partial(self._complete, batch))
+        write = self._in_log[0].write if self._in_log else None
+        if write is not None and event.token == write.token:
+            self._in_log[0].refused = event.refused
+            self._queue(self._in_log.popleft())
+            while self._in_log and self._in_log[0].write is None:
+                self._queue(self._in_log.popleft())
         elif write is None or not write.replaces:  # else that write follows, and mends it
             self._on_loss(now)
             self.are_stale = event.since > 0
 
     def reset(self) -> None:
-        """Forgets all subscriptions, and repeats the unconfirmed changes in a new batch."""
-        batch, self._batch = self._batch, None
-        if batch is not None:
-            self._waiting.appendleft(iter(batch.changes))
+        """Forgets all subscriptions, and repeats the unconfirmed requests in new batches."""
+        for batches in (self._in_log, self._in_queue):
+            while batches:
+                requested = [each for each in batches.pop().changes if each.is_requested]
+                self._waiting.appendleft(iter(requested))
+        self._counts.clear()
+        self._joined.clear()
         self._delivery.clear()
+
+    @property
+    def _has_timed_out(self) -> bool:
+        slot = self._in_log[0].slot if self._in_log else None
+        return slot is not None and slot.reply is not None and slot.reply.startswith(b"-")
+
+    @property
+    def _may_begin_batch(self) -> bool:
+        """A batch must not overtake a write in the other session, or one that has no number yet."""
+        if not (self._can_submit and self.has_changes):
+            return False
+        return len(self._in_log) + len(self._in_queue) < MAX_BATCHES and not any(
+            batch.write is not None and (batch.slot is None or self._pending.is_queued(batch.slot))
+            for batch in self._in_log
+        )
 
     def _take_changes(self) -> list[SubscriptionChange]:
         changes: list[SubscriptionChange] = []
@@ -139,35 +170,64 @@ class OwnRows:
                 size += len(change.topic)
         return changes
 
-    def _counts_after(self, changes: list[SubscriptionChange]) -> dict[bytes, int]:
-        """Returns the numbers of subscribers that the changes lead to, where they affect any."""
+    def _begin(self, batch: _Batch, now: int) -> None:
+        counts = self._count_changes(batch)
+        if counts or self.are_stale:
+            self._last_number += 1
+            token = b"%b/%d" % (self._process, self._last_number)
+            replaces = self.are_stale or not (self._delivery.subscribers or self.has_batch)
+            batch.write, self.are_stale = (
+                CountSubscribers(self._node, token, replaces, counts),
+                False,
+            )
+            write = encode_request(batch.write)
+            if counts:
+                batch.slot = self._pending.add_first(write, now)
+            else:  # it has to outlast any timeout, and a refusal
+                self._pending.node_writes.add(write, partial(self._cleared, batch), now)
+        if batch.write is not None or self._in_log:
+            self._in_log.append(batch)
+        else:
+            self._queue(batch)
+
+    def _count_changes(self, batch: _Batch) -> dict[bytes, int]:
+        """Returns the numbers of subscribers that a new batch leads to, where it affects any."""
         delivery = self._delivery
         counts: dict[bytes, int] = {}
-        joined: dict[tuple[Subscriber, bytes], bool] = {}
-        for change in changes:
+        for change in batch.changes:
             topic, key = change.topic, (change.subscriber, change.topic)
-            if change.joins != joined.get(key, delivery.has_joined(change.subscriber, topic)):
-                joined[key] = change.joins
-                counts[topic] = counts.get(topic, delivery.count(topic)) + (
-                    1 if change.joins else -1
-                )
+            has_joined = self._joined[key][0] if key in self._joined else delivery.has_joined(*key)
+            if change.joins != has_joined:
+                count = self._counts[topic][0] if topic in self._counts else delivery.count(topic)
+                counts[topic] = count + (1 if change.joins else -1)
+                self._counts[topic] = counts[topic], batch
+                self._joined[key] = change.joins, batch
         return counts
 
-    def _answered(self, batch: _Batch, reply: Reply, now: int) -> None:
-        """Handles the outcome of a write. Only an unknown one matters: its event may never come."""
-        if reply is OUTCOME_UNKNOWN and batch is self._batch and batch.write is not None:
+    def _cleared(self, batch: _Batch, reply: Reply, now: int) -> None:
+        """Stops waiting for the event of a write whose outcome is unknown."""
+        if reply is OUTCOME_UNKNOWN and batch in self._in_log:
             self._on_loss(now)
 
-    def _complete(self, batch: _Batch, now: int) -> int:
+    def _queue(self, batch: _Batch) -> None:
+        self._in_queue.append(batch)
+        self._delivery.add_action(self._complete_oldest)
+
+    def _complete_oldest(self, now: int) -> int:
         """Makes the changes. A refused subscriber joins too: its leaving corrects the row."""
-        self._batch = None
-        delivery = self._delivery
+        batch, delivery = self._in_queue.popleft(), self._delivery
         for change in batch.changes:
             subscriber, topic = change.subscriber, change.topic
             is_refused = change.joins and topic in batch.refused and topic not in subscriber.topics
             if change.joins:
                 delivery.join(subscriber, topic)
+                if subscriber.has_ended:
+                    self.add(iter([leaving(subscriber, topic)]))
             else:
                 delivery.leave(subscriber, topic)
+            if topic in self._counts and self._counts[topic][1] is batch:
+                del self._counts[topic]
+            if (subscriber, topic) in self._joined and self._joined[subscriber, topic][1] is batch:
+                del self._joined[subscriber, topic]
             self._on_change(change, is_refused, now)
         return len(batch.changes)

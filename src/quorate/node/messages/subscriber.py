@@ -115,4 +115,9 @@ def requested_changes(
 def final_changes(subscriber: Subscriber) -> Iterator[SubscriptionChange]:
     """Yields the changes by which a subscriber leaves the topics that it has at the first one."""
     for topic in [*subscriber.topics]:
-        yield SubscriptionChange(subscriber, topic[:1], topic[1:], joins=False, is_requested=False)
+        yield leaving(subscriber, topic)
+
+
+def leaving(subscriber: Subscriber, topic: bytes) -> SubscriptionChange:
+    """Returns the change by which a subscriber that has ended leaves a topic."""
+    return SubscriptionChange(subscriber, topic[:1], topic[1:], joins=False, is_requested=False)

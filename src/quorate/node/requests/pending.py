@@ -169,6 +169,11 @@ class PendingRequests:
         self._own_session.move_last_to_front()
         return slot
 
+    def is_queued(self, slot: ReplySlot) -> bool:
+        """Whether a write has no number yet, so that `add_first` would overtake it."""
+        write = self.unanswered.get(slot)
+        return isinstance(write, PendingWrite) and write.seq == 0
+
     def request_read_index(self) -> int:
         """Begins a read that only brings the state up to date; returns its ticket."""
         ticket = next(self._tickets)
