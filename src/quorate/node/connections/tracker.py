@@ -1,9 +1,9 @@
 """What `CLIENT TRACKING` has set for one connection. `node.tracking` acts on it."""
 
-import msgspec
+from typing import NamedTuple
 
 
-class TrackingOptions(msgspec.Struct, frozen=True, kw_only=True):
+class TrackingOptions(NamedTuple):
     """The options of `CLIENT TRACKING ON`, without the prefixes.
 
     Attributes:
