@@ -81,6 +81,14 @@ class Authorizer:
             CommandError: it is refused.
         """
         state = connection.state
+        if (
+            command.traits
+            and connection.written_bytes  # 0 only before its first write, or after a later read
+            and Trait.SHOWS_OWN_WRITES in command.traits
+            and not self._raft.is_leader
+            and self._waits_briefly(connection, now)
+        ):
+            return False
         if self.admits_at_once(connection, command, arguments):
             return True
         command.syntax.check_length(arguments)

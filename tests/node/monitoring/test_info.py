@@ -109,6 +109,16 @@ def test_fields_of_earlier_releases_keep_their_sections_and_values(cluster):
         assert {name: shown[title][name] for name in fields} == fields
 
 
+def test_client_of_a_follower_sees_its_own_write(cluster):
+    """The leader's reply may reach a follower before the entry does."""
+    for database, follower in enumerate(cluster.followers, 1):
+        client = follower.connect()
+        for words in (("SELECT", database), ("SET", "k", "v"), ("INFO", "keyspace")):
+            client.send(*words)
+            cluster.settle()
+        assert b"db%d:keys=1," % database in client.take_replies()[-1]
+
+
 def test_sections_are_chosen_as_in_redis(single):
     for words, titles in {
         "": DEFAULT,

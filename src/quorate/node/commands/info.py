@@ -3,6 +3,7 @@
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.info_sections import SECTIONS, InfoSection
 from quorate.node.parsing.definition import NodeFamily
+from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
 
 INFORMATION = NodeFamily("server", "Information")
@@ -10,7 +11,12 @@ INFORMATION = NodeFamily("server", "Information")
 _LONGEST_NAME = 16
 
 
-@INFORMATION.command("INFO [section ...]", "loading stale @dangerous", "Information on this node.")
+@INFORMATION.command(
+    "INFO [section ...]",
+    "loading stale @dangerous",
+    "Information on this node.",
+    Trait.SHOWS_OWN_WRITES,
+)
 def info(context: NodeContext, *names: bytes) -> Reply:
     wanted = {name[:_LONGEST_NAME].lower() for name in names} or {b"default"}
     sections = [section for section in SECTIONS if _is_wanted(section, wanted)]
