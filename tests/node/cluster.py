@@ -104,7 +104,7 @@ class Client:
     def finish(self):
         """Sends no more, but still listens."""
         self.server.read_clients()
-        self.server.node.gateway.finish_connection(self.id)
+        self.server.node.gateway.clients.finish_connection(self.id)
         self.server.has_input = True
 
     def close(self):
@@ -136,7 +136,7 @@ class Client:
 
     def _leave_unsent(self, size):
         self.unsent = size
-        self.server.node.gateway.client_unsent(self.id, size, self.server.now)
+        self.server.node.gateway.clients.client_unsent(self.id, size, self.server.now)
         self.server.has_input = True
 
     def take(self):
@@ -259,8 +259,8 @@ class Server(SimulatedServer):
     def read_clients(self):
         """Reads what clients have sent, from each until it is congested."""
         for client in list(self.clients.values()):
-            while client.unread and not self.node.gateway.is_congested(client.id):
-                self.node.gateway.client_data(client.id, client.unread.popleft(), self.now)
+            while client.unread and not self.node.gateway.clients.is_congested(client.id):
+                self.node.gateway.clients.client_data(client.id, client.unread.popleft(), self.now)
 
     def wake(self):
         """Handles a timer that is due."""
@@ -282,7 +282,7 @@ class Server(SimulatedServer):
             self.has_input = False
             self._measure(driver.run_turn())
             self.has_input |= any(
-                client.unread and not self.node.gateway.is_congested(client.id)
+                client.unread and not self.node.gateway.clients.is_congested(client.id)
                 for client in self.clients.values()
             )
         if driver.write is not None and not was_writing:

@@ -273,7 +273,7 @@ def test_reply_before_a_large_one_is_completed_before_it_is_sent(cluster):
     sending(leader, encode("LPOP", "list", MEMBERS))
     replies = []
     while len(replies) < len(lines):
-        leader.node.gateway.client_unsent(client.id, 0, cluster.now)
+        leader.node.gateway.clients.client_unsent(client.id, 0, cluster.now)
         cluster.step(100)
         replies += client.take_replies()
     assert replies[-1] == [b"OK", None]
@@ -317,7 +317,7 @@ def test_client_leaves_while_a_read_before_its_write_is_encoded():
     client = sending(leader, encode("LLEN", "list") + encode("PING") * 3)
     cluster.step(100)
     assert not client.unread
-    assert not leader.node.gateway.is_congested(client.id)
+    assert not leader.node.gateway.clients.is_congested(client.id)
 
 
 class Budget:

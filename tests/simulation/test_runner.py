@@ -9,7 +9,7 @@ from tests.faults import raft_plants, storage_plants
 from tests.simulation.cluster import started
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.node.gateway import Gateway
+from quorate.node.open_connections import OpenConnections
 from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.testing.simulator.checks.memory import check_memory
@@ -176,14 +176,14 @@ def test_any_exception_is_a_failure(monkeypatch):
 @pytest.mark.long
 def test_memory_leak_is_a_failure(monkeypatch):
     leaked = []
-    receive = Gateway.client_data
+    receive = OpenConnections.client_data
 
     def leaking(self, connection, data, now):
         leaked.append(bytes(bytearray(data)))
         vars(self)["leaked"] = leaked
         receive(self, connection, data, now)
 
-    monkeypatch.setattr(Gateway, "client_data", leaking)
+    monkeypatch.setattr(OpenConnections, "client_data", leaking)
     assert "is idle, has" in simulate(changed(seconds=10)).failure.text
 
 

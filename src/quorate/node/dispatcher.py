@@ -12,14 +12,14 @@ from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
+from quorate.node.calls.reply_estimates import estimated_bytes
+from quorate.node.calls.request_sizes import MANY_ARGUMENTS, pending_bytes
+from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
 from quorate.node.commands.subscriptions import continue_subscribing
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.reply_estimates import estimated_bytes
-from quorate.node.connections.request_sizes import MANY_ARGUMENTS, pending_bytes
-from quorate.node.connections.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList

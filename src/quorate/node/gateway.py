@@ -1,12 +1,11 @@
 """The clients' connections of one node: bytes in, replies out, in the order of each connection.
 
 The driver and the node see only the gateway. It connects the parts, and calls them in order in each
-turn. A request passes the `Dispatcher`, then `PendingRequests` if it needs other nodes, and its
-reply leaves through the `Responder`.
+turn. A request arrives through `OpenConnections`, passes the `Dispatcher`, then `PendingRequests`
+if it needs other nodes, and its reply leaves through the `Responder`.
 """
 
 from collections import deque
-from itertools import count
 
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import WorkMeasured
@@ -17,20 +16,18 @@ from quorate.node.authorizer import Authorizer
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.backups import Backups
 from quorate.node.blocking.clients import BlockedClients
+from quorate.node.calls.requests import Request
 from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.commands.context import NodeParts
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.ids import first_connection_id
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import Request
-from quorate.node.connections.stalled import stalled_connections
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
 from quorate.node.listeners import Listeners
 from quorate.node.messages.broker import Broker
-from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.monitoring.meter import Meter
+from quorate.node.open_connections import OpenConnections
 from quorate.node.parsing.parser import Parser
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
@@ -46,11 +43,6 @@ from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
 from quorate.slices import Slicer, SliceTimer
-from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_parser import RequestParser
-from quorate.wire.resp_reply import encode_error
-
-_TOO_MANY_CONNECTIONS = encode_error("ERR", "max number of clients reached")
 
 
 class Gateway:
@@ -63,6 +55,7 @@ class Gateway:
         timer: decides where slices end.
 
     Attributes:
+        clients: opens and closes connections, and takes their input.
         meter: measures the node's commands.
         node_writes: takes the writes of the node that are never abandoned.
         listeners: the clients that wait for what others write.
@@ -79,7 +72,6 @@ class Gateway:
     ) -> None:
         self._replica = replica
         self._node = node
-        self._statistics = node.statistics
         self.meter: Meter = node.meter
         self._traffic = node.meter.client_traffic
         self._monitors = node.meter.monitors
@@ -89,7 +81,6 @@ class Gateway:
         self._pushes = self._memory.pushes
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # those that can make progress now
-        self._connection_ids = count(first_connection_id(replica.raft.me))
         self._reads = ReadQueue(replica, self._memory, self._active)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
@@ -133,6 +124,20 @@ class Gateway:
             self._connections,
         )
         self.shedding = self._dispatcher.shedding
+        self.clients = OpenConnections(
+            node,
+            self._connections,
+            self._active,
+            parser=self._parser,
+            authorizer=self._authorizer,
+            dispatcher=self._dispatcher,
+            waits=self._waits,
+            pending=self._pending,
+            reads=self._reads,
+            listeners=self.listeners,
+            memory=self._memory,
+            login_watch=self._login_watch,
+        )
 
     def _new_listeners(self, process: bytes) -> Listeners:
         node, interest = self._node, KeyInterest()
@@ -160,51 +165,12 @@ class Gateway:
         trackers = Trackers(self._connections, interest, self._limits.tracking_bytes)
         return Listeners(interest, blocked, broker, trackers)
 
-    # ------------------------------------------------------------------ connections
+    # ------------------------------------------------------------------ the state of the node
 
     @property
     def connections(self) -> int:
         """How many clients are connected."""
         return len(self._connections)
-
-    def open_connection(
-        self, addresses: tuple[str, str] = ("", ""), now: int = 0, descriptor: int = -1
-    ) -> int:
-        """Adds a client; returns the id of its connection.
-
-        At the limit on connections, the client replaces the oldest unauthenticated one. If there is
-        none, it gets an error and its connection ends.
-
-        Args:
-            addresses: the client's address, and the local address that it connected to.
-            now: the present time.
-            descriptor: the file descriptor of its socket, for `CLIENT LIST`.
-        """
-        self._statistics.connections += 1
-        connection = Connection(
-            next(self._connection_ids),
-            self._limits,
-            self._memory,
-            self.meter.answers,
-            self._active,
-            addresses=addresses,
-            now=now,
-        )
-        connection.descriptor = descriptor
-        if len(self._connections) >= self._limits.max_connections:
-            replaced = self._login_watch.take_oldest_unauthenticated()
-            if replaced is None:
-                self._statistics.refused_connections += 1
-                self.meter.refusals.add_connection(now)
-                connection.answer(_TOO_MANY_CONNECTIONS)
-                connection.closing = True
-            else:
-                self._dispatcher.killed.append(replaced)
-        self._login_watch.add(connection)
-        connection.parser.large_limits = self._parser.large_limits
-        self._connections[connection.id] = connection
-        connection.activate()
-        return connection.id
 
     @property
     def level(self) -> int:
@@ -219,70 +185,6 @@ class Gateway:
             for connection in self._connections.values():
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
-
-    def fit_limits(self, level: int) -> None:
-        """Applies the limits of a known feature level. At startup, `self.level` is only a guess."""
-        if self._limits.fitted is not None and level >= Since.FITTED_MEMORY:
-            self._limits = self._limits.at_level(level)
-            self._memory.set_limits(self._limits)
-            self._parser.set_limits(self._limits)
-            for connection in self._connections.values():
-                connection.parser.large_limits = self._parser.large_limits
-
-    def close_connection(self, connection_id: int, now: int) -> None:
-        """Removes a client that has disconnected. Requests under way may still be executed."""
-        connection = self._connections.get(connection_id)
-        if connection is None:
-            return
-        self.listeners.forget(connection)
-        self._waits.end(connection, now)
-        self._reads.forget(connection)
-        self._dispatcher.forget(connection)
-        self._login_watch.forget(connection_id)
-        self._pending.forget(connection)
-        connection.drop()
-        self._memory.forget(connection_id, now)
-        self._active.pop(connection_id, None)
-        del self._connections[connection_id]
-
-    def finish_connection(self, connection_id: int) -> None:
-        """Ends a connection when everything is answered, because no more input follows.
-
-        The client has closed its side, or the node reads no more: it stops, or sheds the client.
-        """
-        connection = self._connections.get(connection_id)
-        if connection is not None:
-            connection.finish()
-
-    def client_unsent(self, connection_id: int, size: int, now: int) -> None:
-        """Reports how many bytes of replies the client's socket has not taken.
-
-        Call it when the socket takes only a part of what `take_ready` returned, when it has taken
-        everything, and periodically in between.
-        """
-        connection = self._connections.get(connection_id)
-        if connection is not None:
-            self._memory.set_unsent(connection_id, size, now)
-            connection.is_writable = not size
-            if connection.is_writable:
-                connection.activate()
-
-    def client_progressed(self, connection_id: int, now: int) -> None:
-        """Reports that a client with unread replies is still sending, so that it is not evicted."""
-        self._memory.note_progress(connection_id, now)
-
-    def take_parser(self, connection_id: int) -> RequestParser | None:
-        """Calls `finish_connection`, and leaves the client's remaining input to the caller.
-
-        Returns:
-            The parser that has read the input so far; None if the connection has ended.
-        """
-        connection = self._connections.get(connection_id)
-        if connection is None:
-            return None
-        self.finish_connection(connection_id)
-        parser, connection.parser = connection.parser, RequestParser(self._limits.request)
-        return parser
 
     def restarted(self, now: int) -> None:
         """Notes that the node has run before, so that clients may send their writes again."""
@@ -325,52 +227,7 @@ class Gateway:
             return False
         return not any(connection.unread for connection in self._connections.values())
 
-    def is_unauthenticated(self, connection_id: int) -> bool:
-        """Whether a client has yet to log in."""
-        connection = self._connections.get(connection_id)
-        return connection is not None and self._node.logins.is_unauthenticated(connection.state)
-
-    def is_congested(self, connection_id: int) -> bool:
-        """Whether no more should be read from this client for now."""
-        connection = self._connections.get(connection_id)
-        return connection is None or self._is_congested(connection)
-
-    def _is_congested(self, connection: Connection) -> bool:
-        if connection.closing or not self._memory.may_read(connection.id):
-            return True
-        if connection.wait is not None:
-            return connection.wait.input_bytes <= 0
-        return bool(connection.unread) or connection.is_full
-
     # ------------------------------------------------------------------ requests
-
-    def client_data(self, connection_id: int, data: bytes, now: int) -> bool:
-        """Handles a client's bytes; returns `is_congested`."""
-        connection = self._connections.get(connection_id)
-        if connection is None or connection.closing or connection.final_reply is not None:
-            return self.is_congested(connection_id)
-        try:
-            requests = connection.parser.receive(data)
-        except ProtocolError as error:
-            requests = error.requests
-            connection.finish(encode_error("ERR", str(error)))
-        if connection.wait is not None:
-            connection.wait.input_bytes -= len(data)
-        connection.active_at = now
-        connection.received += len(requests)
-        self._traffic.add_input(len(data), len(requests), now)
-        connection.unread.extend(requests)
-        self._dispatcher.read_requests(connection, now)
-        if not requests and connection.wait is None and self.is_unauthenticated(connection_id):
-            self._authorizer.count_refusal(connection, now)  # such as an endless run of empty lines
-        if connection.unread or connection.has_output or connection.closing:
-            connection.activate()
-        return self._is_congested(connection)
-
-    def missing_bytes(self, connection_id: int) -> int:
-        """Returns how many bytes a client has yet to send of a long argument."""
-        connection = self._connections.get(connection_id)
-        return 0 if connection is None else connection.parser.missing_bytes
 
     def add_request(self, connection_id: int, request: Request, *, size: int, now: int) -> None:
         """Handles a request of a client in this process, which takes up `size` bytes."""
@@ -397,7 +254,7 @@ class Gateway:
         """Gives the driver the answered requests, to measure when it sends the replies."""
         if self.shedding.leaving:
             for connection in self.shedding.take_idle():
-                self.finish_connection(connection.id)
+                self.clients.finish_connection(connection.id)
         for _, data in ready.replies:
             self._traffic.add_output(len(data), now)
         answers = self.meter.answers
@@ -475,11 +332,11 @@ class Gateway:
             return False
         dispatcher, blocked = self._dispatcher, self.listeners.blocked
         if self._memory.is_at_a_limit:
-            self._evict_stalled(ready, now)
+            self.clients.evict_stalled(ready, now)
         if self._pushes.has_overflowed:
-            self._close_overflowed(ready)
+            self.clients.kill_overflowed(ready)
         if dispatcher.killed:
-            self._close_killed(ready, now)
+            self.clients.close_killed(ready, now)
         # In the middle of a report, no request may time out or be submitted again.
         is_reporting = self._reporter.is_paused
         if not is_reporting:
@@ -490,7 +347,7 @@ class Gateway:
             )
         self._responder.send_settled(ready, now)
         if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
-            self._close_killed(ready, now)
+            self.clients.close_killed(ready, now)
         if blocked.is_active:  # after the kills, so that no element goes to a killed client
             blocked.advance(ready, now)
         self._responder.serve_active(ready, now)
@@ -535,7 +392,7 @@ class Gateway:
             ready.audit = (*ready.audit, *lines)
         if known.users is not self._login_watch.users:
             for connection_id in self._login_watch.review():
-                self.finish_connection(connection_id)
+                self.clients.finish_connection(connection_id)
 
     def _prepare_pushes(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
         """Queues messages and invalidations, and ends the clients that may get no more."""
@@ -558,28 +415,6 @@ class Gateway:
             and self._memory.deadline() is None
             and self._pending.is_quiet(now, can_submit=can_submit)
         )
-
-    def _evict_stalled(self, ready: GatewayReady, now: int) -> None:
-        for connection_id in stalled_connections(self._memory, self._connections, now):
-            self.close_connection(connection_id, now)
-            ready.evicted.append(connection_id)
-            self._statistics.evicted_clients += 1
-
-    def _close_overflowed(self, ready: GatewayReady) -> None:
-        overflowed = self._pushes.take_overflowed()
-        if overflowed:
-            self._dispatcher.killed += overflowed
-            self._statistics.push_overflows += len(overflowed)
-            line = overflow_line(self._connections[overflowed[0]], others=len(overflowed) - 1)
-            ready.audit = (*ready.audit, line)
-
-    def _close_killed(self, ready: GatewayReady, now: int) -> None:
-        killed = self._dispatcher.killed
-        while killed:
-            connection_id = killed.pop()
-            if connection_id in self._connections:
-                ready.killed.append(connection_id)
-                self.close_connection(connection_id, now)
 
     def _relay_commands(self, ready: GatewayReady) -> None:
         for ticket, relayed in self._pending.take_relays():

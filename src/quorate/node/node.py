@@ -318,7 +318,7 @@ class Node:
             has_probe = is_due and self._check_serving(now)
             if level_may_change:
                 gateway.level = self.level.for_clients
-                gateway.fit_limits(replica.coming_level)
+                gateway.clients.fit_limits(replica.coming_level)
             if not self._default_limit.is_settled:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
             if self._cache.is_active:

@@ -22,8 +22,8 @@ from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.query import Figures
-from quorate.node.connections.request_sizes import REQUEST_BYTES
-from quorate.node.connections.requests import Read, Request, Write
+from quorate.node.calls.request_sizes import REQUEST_BYTES
+from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.node.settings import NodeSettings

@@ -113,10 +113,10 @@ def test_overdue_attempt_is_unknown_and_its_element_returns(cluster):
 def test_node_reads_behind_a_waiter_up_to_a_limit(cluster):
     waiter = cluster.send(cluster.follower, "BLPOP k 0", "PING")
     gateway = cluster.follower.node.gateway
-    assert not gateway.is_congested(waiter.id)
+    assert not gateway.clients.is_congested(waiter.id)
     waiter.send("ECHO", b"x" * MAX_INPUT_BYTES)
     cluster.settle()
-    assert gateway.is_congested(waiter.id)
+    assert gateway.clients.is_congested(waiter.id)
     cluster.call("RPUSH k a")
     assert len(waiter.take_replies()) == 3
 

@@ -13,7 +13,7 @@ def turn(limits, *lines):
     cluster = Cluster(1, limits=limits)
     node = cluster.run_until_led().node
     data = b"".join(encode(*line.split()) for line in lines)
-    node.gateway.client_data(node.gateway.open_connection(), data, cluster.now)
+    node.gateway.clients.client_data(node.gateway.clients.open_connection(), data, cluster.now)
     ready = node.take_ready(cluster.now).clients
     assert node.take_ready(cluster.now).clients.sleep_us == 0
     return b"".join(reply for _, reply in ready.replies), ready.sleep_us
@@ -49,7 +49,9 @@ def test_state_is_the_digest_of_the_applied_entries_in_the_same_turn():
     cluster.run_until_led()
     for server in cluster.servers.values():
         node = server.node
-        node.gateway.client_data(node.gateway.open_connection(), encode("debug", "state"), 0)
+        node.gateway.clients.client_data(
+            node.gateway.clients.open_connection(), encode("debug", "state"), 0
+        )
         index, digest = node.state.last_applied, node.state.machine.digest().hex()
         ((_, reply),) = node.take_ready(cluster.now).clients.replies
         assert reply == f"*2\r\n:{index}\r\n$64\r\n{digest}\r\n".encode()

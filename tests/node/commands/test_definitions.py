@@ -3,9 +3,9 @@
 import pytest
 
 from quorate.kv.table.definition import Family, Returns
+from quorate.node.calls.reply_estimates import answered_keys
+from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.commands.catalogue import COMMANDS
-from quorate.node.connections.reply_estimates import answered_keys
-from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.node.parsing.definition import admission_of
 
 WITH_PASSWORD = [

@@ -417,7 +417,7 @@ def test_a_read_index_does_not_count_for_later_requests(secure, admin):
     earlier = secure.take_held()
     assert admin("ACL SETUSER app resetpass", wait=SECOND // 20) == [b"OK"]
     data = encode("AUTH", "app", "pw") + encode("SET", "app:k", "v")
-    behind.node.gateway.client_data(late.client.id, data, secure.now)
+    behind.node.gateway.clients.client_data(late.client.id, data, secure.now)
     for packet in earlier:
         secure.hand_over(packet)
     secure.settle()

@@ -12,7 +12,7 @@ import tracemalloc
 import pytest
 from tests.node.cluster import Cluster
 
-from quorate.node.connections.request_sizes import pending_bytes
+from quorate.node.calls.request_sizes import pending_bytes
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import Forward, ReadIndex
 from quorate.replica.settings import SessionLimits
@@ -60,11 +60,11 @@ def test_connection_pending(new_follower, words):
         client.send(*words)
     cluster.settle()
     assert len(client.unread) == 7
-    assert server.node.gateway.is_congested(client.id)
-    assert not server.node.gateway.is_congested(other.id)
+    assert server.node.gateway.clients.is_congested(client.id)
+    assert not server.node.gateway.clients.is_congested(other.id)
     cluster.release()
     assert len(client.take_replies()) == 10
-    assert not server.node.gateway.is_congested(client.id)
+    assert not server.node.gateway.clients.is_congested(client.id)
 
 
 def test_waiting_answers_are_pending(
@@ -123,7 +123,7 @@ def test_connection_pending_bytes(
         client.send("SET", "k", "v" * 496)
     cluster.settle()
     assert len(client.unread) == 8
-    assert not server.node.gateway.is_congested(other.id)
+    assert not server.node.gateway.clients.is_congested(other.id)
     cluster.release()
     assert client.take_replies() == [b"OK"] * 10
 
@@ -242,7 +242,7 @@ def test_node_pending_bytes_small_requests(new_follower, request_):
         taken = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
-    assert all(server.node.gateway.is_congested(client.id) for client in clients)
+    assert all(server.node.gateway.clients.is_congested(client.id) for client in clients)
     # Writes take up less, because their arguments are encoded as one `bytes`.
     assert 0.2 * limit < taken < 1.4 * limit
     cluster.release()
@@ -428,7 +428,7 @@ def test_stalled_reader_with_requests_is_evicted(
     cluster.collect()
     # Only as many clients are evicted as necessary, and only when another one has to wait.
     assert [client.is_closed for client in stalled] == [True, False, False]
-    assert not server.node.gateway.is_congested(other.id)
+    assert not server.node.gateway.clients.is_congested(other.id)
 
 
 def test_harmless_stalled_client_stays(
@@ -460,7 +460,7 @@ def test_node_incomplete_bytes():
     server = cluster.followers[0]
     clients = clients_within_a_request(server, 10, 1_000)
     cluster.settle()
-    may_go_on = [not server.node.gateway.is_congested(client.id) for client in clients]
+    may_go_on = [not server.node.gateway.clients.is_congested(client.id) for client in clients]
     assert may_go_on == [client is clients[4] for client in clients]  # the largest of five
     other = server.connect()
     other.send("PING")

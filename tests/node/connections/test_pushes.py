@@ -1,8 +1,8 @@
 """Pushes: their place among the replies, and their memory."""
 
+from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
 from quorate.node.connections.connection import Answers, Connection
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import EMPTY_QUERY, Read, Write
 from quorate.node.limits import NodeLimits
 
 MIB = 1024 * 1024

@@ -123,7 +123,7 @@ def what_there_is_room_for(cluster, server):
     for client in senders:
         client.send_raw(b"*2\r\n$4\r\nECHO\r\n$900\r\n" + LARGE)
     cluster.settle()
-    may_go_on = [not server.node.gateway.is_congested(client.id) for client in senders]
+    may_go_on = [not server.node.gateway.clients.is_congested(client.id) for client in senders]
     sizes = [client.unsent for client in readers]
     for client in readers + senders:
         client.close()

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.node.cluster import SECOND, START_MS, Cluster, encode
 
-from quorate.node.connections.error_counts import MAX_CODES
+from quorate.node.calls.error_counts import MAX_CODES
 from quorate.node.monitoring.histogram import LONGEST_US, Histogram
 from quorate.node.monitoring.info_sections import human_size
 

@@ -7,7 +7,7 @@ from tests.node.monitoring.test_metrics import by_label, call, metrics_of
 from quorate.admin.explanation import explanation
 from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
-from quorate.node.connections.error_counts import MAX_INNER_ERRORS, ErrorCounts
+from quorate.node.calls.error_counts import MAX_INNER_ERRORS, ErrorCounts
 from quorate.node.limits import NodeLimits
 from quorate.node.refusals import RECENT_US, limit_of
 

@@ -7,7 +7,7 @@ import pytest
 from tests.node.cluster import Cluster, encode
 
 from quorate.codec.batch import Submission, decode_batch
-from quorate.node.connections.request_sizes import REQUEST_BYTES
+from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import MAX_JOINED_BYTES
 from quorate.raft.entry import EntryKind
@@ -102,7 +102,7 @@ def test_each_write_counts_as_command():
     cluster.isolate(leader.id)
     client.send_raw(appends(20))
     cluster.settle()
-    assert leader.node.gateway.is_congested(client.id)
+    assert leader.node.gateway.clients.is_congested(client.id)
     cluster.heal()
     cluster.run(SECOND)
     assert client.take_replies() == list(range(1, 21))

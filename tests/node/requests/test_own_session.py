@@ -129,7 +129,7 @@ class World:
         self.connections = [self.connect() for _ in range(3)]
 
     def connect(self):
-        connection = Connection(self.gateway.open_connection())
+        connection = Connection(self.gateway.clients.open_connection())
         self.everyone.append(connection)
         return connection
 
@@ -186,10 +186,10 @@ class World:
             token = b"<%d>" % self.tokens if self.rng.random() < 0.7 else b""
             connection.sent.append(Sent(token, self.now))
             data += b"APPEND k %b\r\n" % token if token else b"GET k\r\n"
-        self.gateway.client_data(connection.number, data, self.now)
+        self.gateway.clients.client_data(connection.number, data, self.now)
 
     def disconnect(self, connection):
-        self.gateway.close_connection(connection.number, self.now)
+        self.gateway.clients.close_connection(connection.number, self.now)
         self.connections.remove(connection)
         self.connections.append(self.connect())
 
@@ -297,13 +297,13 @@ class Quiet(World):
         for token in tokens:
             connection.sent.append(Sent(token, self.now))
             data += b"APPEND k %b\r\n" % token
-        self.gateway.client_data(connection.number, data, self.now)
+        self.gateway.clients.client_data(connection.number, data, self.now)
         self.turn()
 
     def read(self, client):
         connection = self.connections[client]
         connection.sent.append(Sent(b"", self.now))
-        self.gateway.client_data(connection.number, b"GET k\r\n", self.now)
+        self.gateway.clients.client_data(connection.number, b"GET k\r\n", self.now)
         self.turn()
 
     def replies(self, client):
@@ -395,7 +395,7 @@ def test_submission_size_is_bounded():
     data = b"".join(
         b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n%b\r\n" % (size, value[:size]) for size in sizes
     )
-    world.gateway.client_data(world.connections[0].number, data, world.now)
+    world.gateway.clients.client_data(world.connections[0].number, data, world.now)
     world.turn()
     submissions = [operation for _, operation in world.under_way]
     assert [len(s.commands) for s in submissions if isinstance(s, Submission)] == [2, 1, 3]
@@ -564,7 +564,9 @@ def call(world, *words):
     """Sends a call by the first client; returns its submission."""
     connection = world.connections[0]
     connection.sent.append(Sent(b"", world.now))
-    world.gateway.client_data(connection.number, " ".join(words).encode() + b"\r\n", world.now)
+    world.gateway.clients.client_data(
+        connection.number, " ".join(words).encode() + b"\r\n", world.now
+    )
     world.turn()
     return world.take_only(OpenSession if words[0] == "QUORATE.SESSION" else Submission)
 

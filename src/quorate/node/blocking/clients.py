@@ -24,9 +24,9 @@ from quorate.node.blocking.attempts import AttemptOutcome, Attempts
 from quorate.node.blocking.probes import Probes
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.blocking.turns import Turns
+from quorate.node.calls.request_sizes import REQUEST_BYTES, pending_bytes
+from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.request_sizes import REQUEST_BYTES, pending_bytes
-from quorate.node.connections.requests import EMPTY_QUERY, Read
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Source, Waiter

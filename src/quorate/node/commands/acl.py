@@ -19,8 +19,8 @@ from quorate.kv.table.access import CATEGORIES
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.auth.permissions import check_call, check_name, unknown_subcommand
+from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import Write
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply, Shape, Shaped

@@ -6,10 +6,10 @@ from quorate.kv.acl.users import User
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
+from quorate.node.calls.requests import RelayedCommand
 from quorate.node.cluster.orders import not_leader_error
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.server import request_snapshot
-from quorate.node.connections.requests import RelayedCommand
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait

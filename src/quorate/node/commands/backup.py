@@ -5,8 +5,8 @@ from functools import partial
 from quorate.kv.acl.users import User
 from quorate.kv.errors import CommandError
 from quorate.kv.table.subcommands import Subcommands
+from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import EMPTY_QUERY, Read
 from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.traits import Trait

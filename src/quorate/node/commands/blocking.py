@@ -11,8 +11,8 @@ from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.blocking_writes import Attempt
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.definition import Command
+from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import Write
 from quorate.node.connections.waiter import Waiter, deadline_after
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number

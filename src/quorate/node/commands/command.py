@@ -11,8 +11,8 @@ from quorate.kv.table.definition import Definition
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.auth.permissions import unknown_subcommand
+from quorate.node.calls.requests import Immediate
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.requests import Immediate
 from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.parsing.table import CommandTable
 from quorate.protocol.replies import Reply, Shape, Shaped, SimpleString

@@ -10,9 +10,9 @@ from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_requ
 from quorate.kv.glob import glob_matches
 from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, shown_settings
 from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
+from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.requests import Write
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait

@@ -9,12 +9,12 @@ from quorate.node.auth.known_users import KnownUsers
 from quorate.node.auth.logins import Logins
 from quorate.node.authorizer import Authorizer
 from quorate.node.backups import Backups
+from quorate.node.calls.requests import Immediate, Read, Write
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import Immediate, Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
 from quorate.node.listeners import Listeners

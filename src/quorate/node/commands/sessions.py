@@ -18,15 +18,15 @@ from quorate.kv.errors import CommandError, printable
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.permissions import check_permission
-from quorate.node.commands.context import NodeContext
-from quorate.node.connections.long_requests import OutgrownError
-from quorate.node.connections.reply_estimates import (
+from quorate.node.calls.reply_estimates import (
     MAX_MEASURED_KEYS,
     answered_keys,
     estimate_of_keys,
 )
-from quorate.node.connections.request_sizes import longest_argument
-from quorate.node.connections.requests import SessionOperation, Write
+from quorate.node.calls.request_sizes import longest_argument
+from quorate.node.calls.requests import SessionOperation, Write
+from quorate.node.commands.context import NodeContext
+from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.state import ConnectionState
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number

@@ -14,10 +14,10 @@ from quorate.kv.acl.users import User
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.entries import Watched
+from quorate.node.calls.encoded_calls import EncodedCalls
+from quorate.node.calls.request_sizes import PART_ARGUMENTS, pending_bytes
+from quorate.node.calls.requests import Read, Write
 from quorate.node.commands.context import NodeContext
-from quorate.node.connections.encoded_calls import EncodedCalls
-from quorate.node.connections.request_sizes import PART_ARGUMENTS, pending_bytes
-from quorate.node.connections.requests import Read, Write
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.parsing.transaction_limits import check_length, check_memory, not_allowed

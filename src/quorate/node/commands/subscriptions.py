@@ -10,10 +10,10 @@ from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
 from quorate.kv.table.access import MAX_CHANNEL_BYTES
+from quorate.node.calls.request_sizes import MANY_ARGUMENTS, longest_argument
+from quorate.node.calls.requests import Immediate
 from quorate.node.commands.context import GatewayParts, NodeContext
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.request_sizes import MANY_ARGUMENTS, longest_argument
-from quorate.node.connections.requests import Immediate
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.traits import Trait

@@ -9,10 +9,10 @@ afterwards, and puts its reply in place of the `PONG`.
 from typing import cast
 
 from quorate.kv.errors import CommandError
+from quorate.node.calls.encoded_replies import end_of_replies
+from quorate.node.calls.reply_estimates import estimated_bytes
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.encoded_replies import end_of_replies
-from quorate.node.connections.reply_estimates import estimated_bytes
 from quorate.node.connections.transactions import ABORTED, NOT_SUPPORTED, WATCHED_BYTES, Queue
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeCommand, NodeFamily
 from quorate.node.parsing.parser import Arguments

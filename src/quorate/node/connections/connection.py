@@ -15,10 +15,9 @@ from collections import deque
 from typing import Final
 
 from quorate.kv.table.definition import Definition
-from quorate.node.connections.error_counts import ErrorCounts
-from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.request_sizes import ANSWER_BYTES
-from quorate.node.connections.requests import (
+from quorate.node.calls.error_counts import ErrorCounts
+from quorate.node.calls.request_sizes import ANSWER_BYTES
+from quorate.node.calls.requests import (
     Immediate,
     Push,
     Read,
@@ -28,11 +27,10 @@ from quorate.node.connections.requests import (
     SessionOperation,
     Write,
 )
-from quorate.node.connections.shown_arguments import shown_arguments
-from quorate.node.connections.state import AuthState, ConnectionState
-from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.calls.shown_arguments import shown_arguments
+from quorate.node.connections.input import ConnectionInput
+from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
-from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import RespVersion
 
 RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
@@ -159,36 +157,18 @@ class Answers:
             self.refused.append((connection, name.partition("|")[0], limits))
 
 
-class Connection:
-    """What a node knows of one client.
+class Connection(ConnectionInput):
+    """One client: its input, the requests under way, and the replies and pushes to send.
 
     Attributes:
-        id: never reused while the node runs; see the module `ids`.
-        addresses: the client's address, and the local address that it connected to. Both are
-            `PATH:0` on a Unix socket.
-        descriptor: the file descriptor of its socket; -1 if it has none.
-        opened_at: when it connected, in microseconds.
-        active_at: when it last sent something.
         answered_at: when it last got an outcome while long commands kept the node busy.
         served_at: when such an outcome was last a success.
-        command: its last command; None before the first.
-        command_name: the name of that call in statistics.
-        state: what earlier commands have set for later ones.
-        parser: turns the client's bytes into requests.
-        unread: parsed requests that are not handled yet. Their timeouts have not begun.
-        final_reply: sent after all of `unread` is answered, before the connection ends; None while
-            the client may send more.
         backlog: requests that wait for earlier ones, with their slots.
         running: how many requests of each kind have begun and are not answered.
         pending_bytes: memory of all unanswered requests.
         is_writable: whether the client's socket has taken all replies. If not, nothing more begins.
         written_bytes: the size of the plain writes begun since the last time nothing was running.
         reserved_bytes: the memory reserved in that period for reads that run with writes.
-        is_incomplete: whether only the beginning of a request has arrived.
-        wait: why `unread` is not being handled; None if the connection does not wait.
-        received: how many requests have arrived.
-        auth: belongs to the `Authorizer`.
-        closing: no more requests are taken, and the connection ends when all are answered.
         is_gone: the client has disconnected.
     """
 
@@ -203,30 +183,14 @@ class Connection:
         "_push_count",
         "_sendable_bytes",
         "_slots",
-        "active_at",
-        "addresses",
         "answered_at",
-        "auth",
         "backlog",
-        "closing",
-        "command",
-        "command_name",
-        "descriptor",
-        "final_reply",
-        "id",
         "is_gone",
-        "is_incomplete",
         "is_writable",
-        "opened_at",
-        "parser",
         "pending_bytes",
-        "received",
         "reserved_bytes",
         "running",
         "served_at",
-        "state",
-        "unread",
-        "wait",
         "written_bytes",
     )
 
@@ -241,18 +205,9 @@ class Connection:
         addresses: tuple[str, str] = ("", ""),
         now: int = 0,
     ) -> None:
-        self.id = connection_id
-        self.addresses = addresses
-        self.descriptor = -1
-        self.opened_at = self.active_at = now
+        super().__init__(connection_id, limits, addresses, now)
         self.answered_at = 0
         self.served_at: int | None = None
-        self.command: Definition | None = None
-        self.command_name = ""
-        self.state = ConnectionState()
-        self.parser = RequestParser(limits.request)
-        self.unread: deque[list[bytes]] = deque()
-        self.final_reply: bytes | None = None
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
         self.running: dict[RequestKind, int] = dict.fromkeys(
             (Read, ReadBeforeWrite, Write, SessionOperation, RelayedCommand), 0
@@ -261,11 +216,6 @@ class Connection:
         self.reserved_bytes = 0
         self.pending_bytes = 0
         self.is_writable = True
-        self.is_incomplete = False
-        self.wait: Wait | None = None
-        self.received = 0
-        self.auth = AuthState()
-        self.closing = False
         self.is_gone = False
         self._limits = limits
         self._memory = memory
@@ -337,11 +287,6 @@ class Connection:
         return not self._slots and not self.unread
 
     @property
-    def is_blocked(self) -> bool:
-        """Whether it waits for an element. That call has no slot, so pushes go on."""
-        return self.wait is not None and self.wait.reason is WaitReason.ELEMENT
-
-    @property
     def has_unanswered(self) -> bool:
         """Whether a request that was taken from `unread` has no reply yet."""
         return any(slot.reply is None and slot.kind is not Push for slot in reversed(self._slots))
@@ -353,11 +298,6 @@ class Connection:
             if slot.reply is None and slot.kind is not Push and not slot.is_unconfirmed_read:
                 return slot
         return None
-
-    @property
-    def awaits_confirmation(self) -> bool:
-        """Whether a subscriber's last request waits for its answer, which has no slot."""
-        return self.wait is not None and self.wait.reason is WaitReason.SUBSCRIPTION
 
     @property
     def has_replies_under_way(self) -> bool:
@@ -379,16 +319,6 @@ class Connection:
         )
 
     # ------------------------------------------------------------------ requests
-
-    @property
-    def request_number(self) -> int:
-        """The number of the request that was last taken from `unread`; the first has 1."""
-        return self.received - len(self.unread)
-
-    @property
-    def has_present_users(self) -> bool:
-        """Whether the node knows all changes of the users that preceded the current request."""
-        return self.request_number <= self.auth.present_for
 
     def may_begin(self, request: Request) -> bool:
         """Whether a request that has its slot can begin without waiting for earlier ones.

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.errors import CommandError
+from quorate.node.calls.request_sizes import pending_bytes
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.request_sizes import pending_bytes
 from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
 

@@ -15,8 +15,8 @@ from quorate.kv.formats.entries import Watched
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Definition
 from quorate.kv.transactions import TRANSACTED
-from quorate.node.connections.encoded_calls import EncodedCalls
-from quorate.node.connections.requests import Read
+from quorate.node.calls.encoded_calls import EncodedCalls
+from quorate.node.calls.requests import Read
 from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.slices import PART_ITEMS, pause_point

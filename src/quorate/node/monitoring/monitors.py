@@ -9,8 +9,8 @@ from typing import Final
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Definition
+from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.protocol.addresses import unix_path
 
 MAX_MONITORS: Final = 8

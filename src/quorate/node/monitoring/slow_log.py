@@ -4,8 +4,8 @@ from collections import deque
 from itertools import islice
 from typing import Final
 
+from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection, KeptArguments
-from quorate.node.connections.shown_arguments import shown_arguments
 from quorate.protocol.replies import Reply
 
 MAX_SLOW_LOG_LENGTH: Final = 1024

@@ -7,8 +7,8 @@ from quorate.kv.acl.users import User
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
+from quorate.node.calls.requests import Immediate, Request
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.requests import Immediate, Request
 from quorate.node.connections.wait import Wait
 from quorate.node.connections.waiter import Waiter
 from quorate.node.parsing.parser import Arguments, Parser

@@ -16,11 +16,11 @@ from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.demand import Demand
 from quorate.kv.writes import encode_write, is_set_with_options
-from quorate.node.connections.encoded_calls import encode_long_write
+from quorate.node.calls.encoded_calls import encode_long_write
+from quorate.node.calls.reply_estimates import estimate_of_write
+from quorate.node.calls.request_sizes import PART_ARGUMENTS, longest_argument
+from quorate.node.calls.requests import Read, Write
 from quorate.node.connections.long_requests import NeedsJobError
-from quorate.node.connections.reply_estimates import estimate_of_write
-from quorate.node.connections.request_sizes import PART_ARGUMENTS, longest_argument
-from quorate.node.connections.requests import Read, Write
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import MANY_READ_ARGUMENTS
 from quorate.node.limits import NodeLimits

@@ -13,8 +13,8 @@ from typing import Final
 
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import decode_reply
+from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.requests import Write
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.records import PendingWrite
 from quorate.protocol.replies import ErrorReply, Reply

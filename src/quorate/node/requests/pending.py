@@ -13,9 +13,7 @@ import msgspec
 
 from quorate.kv.query import Query
 from quorate.kv.work import TOO_MUCH_WORK
-from quorate.node.connections.connection import Answers, Connection, ReplySlot
-from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import (
+from quorate.node.calls.requests import (
     Read,
     ReadBeforeWrite,
     RelayedCommand,
@@ -23,6 +21,8 @@ from quorate.node.connections.requests import (
     SessionOperation,
     Write,
 )
+from quorate.node.connections.connection import Answers, Connection, ReplySlot
+from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.node_writes import NodeWrites
 from quorate.node.requests.own_session import OwnSession

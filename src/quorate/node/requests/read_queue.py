@@ -11,9 +11,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from quorate.kv.query import Query, is_too_long
+from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.requests import Read
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply

@@ -11,8 +11,8 @@ from typing import Final
 
 from quorate.kv.query import Query, TransactionQuery, read
 from quorate.kv.table.definition import Returns
+from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.requests import Read
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.records import PendingRead, PendingWrite
 from quorate.protocol.replies import Reply

@@ -1,8 +1,8 @@
 """What a node keeps about requests under way: records without logic."""
 
 from quorate.kv.query import Query
+from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.requests import Read
 
 
 class PendingWrite:

@@ -4,8 +4,8 @@ An operator's machine may reach only one node of the cluster. Through that node 
 status of the others, and send commands to the leader.
 """
 
+from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.requests import RelayedCommand
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.resp_reply import encode_reply
 

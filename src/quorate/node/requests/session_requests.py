@@ -22,8 +22,8 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.writes import other_encoding
+from quorate.node.calls.requests import SessionOperation
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.requests import SessionOperation
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.replica.outcomes import Completed

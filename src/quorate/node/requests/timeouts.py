@@ -7,8 +7,8 @@ timeout more, because redis-py sends it a second time after 5 s of silence.
 """
 
 from quorate.kv.query import Query
+from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.requests import Write
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite

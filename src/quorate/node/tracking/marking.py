@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
-from quorate.node.connections.requests import Read, Request, Write
+from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.connections.tracker import Tracker
 
 

@@ -105,7 +105,7 @@ class ClientOutput:
                 delayed = self.delayed[connection] = _Delayed()
             delayed.replies.append(data)
             size = sum(map(len, delayed.replies))
-            self._gateway.client_unsent(connection, size, monotonic_us())
+            self._gateway.clients.client_unsent(connection, size, monotonic_us())
         if self.delayed:
             self._on_event()
 
@@ -133,7 +133,7 @@ class ClientOutput:
             self.slow_readers[connection] = self._clients[connection]
         else:
             self.slow_readers.pop(connection, None)
-        self._gateway.client_unsent(connection, size, monotonic_us())
+        self._gateway.clients.client_unsent(connection, size, monotonic_us())
         self._on_event()
 
     def report_progress(self) -> None:
@@ -142,7 +142,7 @@ class ClientOutput:
         if now >= self._reported_us + UNSENT_PERIOD_US:
             self._reported_us = now
             for connection, client in self.slow_readers.items():
-                self._gateway.client_unsent(connection, client.unsent_bytes, now)
+                self._gateway.clients.client_unsent(connection, client.unsent_bytes, now)
 
     def forget(self, connection: int) -> None:
         """Drops the replies of a connection that has ended."""

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
 
-from quorate.node.connections.requests import Request
+from quorate.node.calls.requests import Request
 from quorate.node.gateway import Gateway
 from quorate.node.ready import GatewayReady
 from quorate.runtime.clock import monotonic_us
@@ -81,9 +81,9 @@ class Clients:
         `addresses` are the client's address, and the local address that it connected to.
         `descriptor` is that of its socket.
         """
-        connection = self._gateway.open_connection(addresses, monotonic_us(), descriptor)
+        connection = self._gateway.clients.open_connection(addresses, monotonic_us(), descriptor)
         self._clients[connection] = client
-        if self._gateway.is_unauthenticated(connection):
+        if self._gateway.clients.is_unauthenticated(connection):
             self._unauthenticated.add(connection)
         if self._is_leaving:
             self._unfinished.add(connection)
@@ -109,7 +109,7 @@ class Clients:
             and not self._refused
         ):
             data = self._read_buffer[:size].tobytes()
-            if self._gateway.client_data(connection, data, now):
+            if self._gateway.clients.client_data(connection, data, now):
                 self._pause(connection)
         else:
             self._process_slices(connection, self._read_buffer[:size], now)
@@ -126,11 +126,11 @@ class Clients:
 
     def is_unauthenticated(self, connection: int) -> bool:
         """Whether a client has yet to log in."""
-        return self._gateway.is_unauthenticated(connection)
+        return self._gateway.clients.is_unauthenticated(connection)
 
     def progressed(self, connection: int) -> None:
         """Notes that a client with unread replies is still sending."""
-        self._gateway.client_progressed(connection, monotonic_us())
+        self._gateway.clients.client_progressed(connection, monotonic_us())
 
     def set_spooling(self, connection: int, *, is_spooling: bool) -> None:
         """Notes whether input of a client waits in its spool."""
@@ -143,7 +143,7 @@ class Clients:
         """Answers with an error each command of a client that has not reached the node yet."""
         if connection in self._refused or self._is_leaving:
             return
-        parser, now = self._gateway.take_parser(connection), monotonic_us()
+        parser, now = self._gateway.clients.take_parser(connection), monotonic_us()
         if parser is None:
             return
         self._refused[connection] = RefusedPipeline(parser, now)
@@ -152,12 +152,12 @@ class Clients:
 
     def finished(self, connection: int) -> None:
         """Notes that a client will send nothing more. It may still read replies."""
-        self._gateway.finish_connection(connection)
+        self._gateway.clients.finish_connection(connection)
         self._on_event()
 
     def lost(self, connection: int) -> None:
         """Removes a client that has disconnected."""
-        self._gateway.close_connection(connection, monotonic_us())
+        self._gateway.clients.close_connection(connection, monotonic_us())
         self._clients.pop(connection, None)
         self._forget(connection)
         self._unfinished.discard(connection)
@@ -297,7 +297,7 @@ class Clients:
 
     def _finish_unfinished(self) -> None:
         for connection in self._unfinished - self._unprocessed.keys():
-            self._gateway.finish_connection(connection)
+            self._gateway.clients.finish_connection(connection)
             self._unfinished.remove(connection)
 
     # ------------------------------------------------------------------ data for later turns
@@ -357,17 +357,17 @@ class Clients:
             size = max(SLICE_BYTES, refused.missing_bytes)
             refused.receive(data[:size].tobytes(), now)
             return data[size:], False
-        if connection in self._unauthenticated and not self._gateway.is_unauthenticated(connection):
+        if connection in self._unauthenticated and not self.is_unauthenticated(connection):
             self._unauthenticated.remove(connection)
         least = UNAUTHENTICATED_SLICE_BYTES if connection in self._unauthenticated else SLICE_BYTES
-        size = max(least, self._gateway.missing_bytes(connection))
-        is_congested = self._gateway.client_data(connection, data[:size].tobytes(), now)
+        size = max(least, self._gateway.clients.missing_bytes(connection))
+        is_congested = self._gateway.clients.client_data(connection, data[:size].tobytes(), now)
         return data[size:], is_congested
 
     # ------------------------------------------------------------------ paused clients
 
     def _is_congested(self, connection: int) -> bool:
-        return connection not in self._refused and self._gateway.is_congested(connection)
+        return connection not in self._refused and self._gateway.clients.is_congested(connection)
 
     def _pause(self, connection: int) -> None:
         if connection in self._clients and connection not in self._paused:

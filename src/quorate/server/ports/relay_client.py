@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import NoAnswerError, ask
-from quorate.node.connections.requests import RelayedCommand
+from quorate.node.calls.requests import RelayedCommand
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.server.ports.node_tls import NodeTls
 from quorate.wire.resp_client import ReceivedReply

@@ -8,7 +8,7 @@ import asyncio
 from http import HTTPStatus
 from typing import Any
 
-from quorate.node.connections.requests import EMPTY_QUERY, Read
+from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.protocol.replies import ErrorReply
 from quorate.server.ports.clients import Clients
 from quorate.server.web.messages import HttpError

@@ -123,7 +123,8 @@ class Site:
         with contextlib.ExitStack() as stack:
             client = NodeClient(running.driver.clients, request.addresses)
             stack.callback(client.close)
-            if not running.node.gateway.is_unauthenticated(client.id):  # no password is needed
+            needs_password = running.node.gateway.clients.is_unauthenticated(client.id)
+            if not needs_password:
                 check_host(request, self._own_names)
             # Not pipelined: after a refusal, the next commands would run as `default`.
             if access.login:

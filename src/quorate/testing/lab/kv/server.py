@@ -142,7 +142,7 @@ class KvServer:
         if self._is_dead:
             return _CALL_ENDED
         call = _CallSocket(self._driver)
-        self.node.gateway.client_data(call.connection, arguments, self._tasks.now)
+        self.node.gateway.clients.client_data(call.connection, arguments, self._tasks.now)
         self._commands_since_turn += 1
         self._schedule_turn()
         return await call.reply

@@ -78,14 +78,14 @@ class MemoryDriver:
 
     def open_connection(self, socket: ClientSocket, address: str = "") -> int:
         """Accepts a client; returns the id of its connection."""
-        connection = self.node.gateway.open_connection((address, ""), self._clock.now)
+        connection = self.node.gateway.clients.open_connection((address, ""), self._clock.now)
         self.sockets[connection] = socket
         return connection
 
     def close_connection(self, connection: int) -> None:
         """Frees the state of a connection that has ended."""
         self.sockets.pop(connection, None)
-        self.node.gateway.close_connection(connection, self._clock.now)
+        self.node.gateway.clients.close_connection(connection, self._clock.now)
 
     # ------------------------------------------------------------------ turns
 

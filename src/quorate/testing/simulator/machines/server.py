@@ -437,7 +437,7 @@ class SimulatedServer:
     def stream_data(self, stream: ClientStream, data: bytes) -> None:
         def feed(node: Node) -> None:
             if stream in self._connections:
-                node.gateway.client_data(self._connections[stream], data, self.clock.now)
+                node.gateway.clients.client_data(self._connections[stream], data, self.clock.now)
 
         self.feed(feed)
 

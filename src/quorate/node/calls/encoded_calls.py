@@ -11,13 +11,13 @@ import msgspec
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.query import Query, TransactionQuery
 from quorate.kv.transactions import TRANSACTED
-from quorate.node.connections.reply_estimates import (
+from quorate.node.calls.reply_estimates import (
     MAX_MEASURED_KEYS,
     answered_keys,
     estimate_of_keys,
 )
-from quorate.node.connections.request_sizes import PART_ARGUMENTS
-from quorate.node.connections.requests import EMPTY_QUERY, Read, Write
+from quorate.node.calls.request_sizes import PART_ARGUMENTS
+from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
 from quorate.slices import in_parts
 
 _MAX_COST_KEYS: Final = 256
