@@ -85,6 +85,8 @@ def run_aborted(server, calls):
 
 def state(server):
     machine = server.machine
+    while machine.free():  # the figures count what waits to be freed, which is not replicated
+        pass
     return (
         machine.digest(),
         machine.next_deadline_ms,
@@ -111,8 +113,6 @@ def check_undo(kind, level, run, data):
     snapshot = server.machine.snapshot() if data.draw(st.booleans()) else None
     run(server, data.draw(calls))
     twin.enter()
-    while server.machine.free():
-        pass
     assert state(server) == state(twin)
     if data.draw(st.booleans()):
         twin = twin.restart()
