@@ -1,10 +1,9 @@
 """Planted bugs of transactions."""
 
-import copy
-
 from quorate.kv import transactions
-from quorate.kv.machine import KeyValueMachine
+from quorate.kv.read_executor import ReadExecutor
 from quorate.kv.table.context import Context
+from quorate.kv.write_executor import WriteExecutor
 from quorate.node.requests.read_queue import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
@@ -34,7 +33,7 @@ def _without_last_set(calls):
 
 def half_a_transaction_after_a_crash(patches):
     """The transactions that a node finds in its log at a start set only some of their keys."""
-    start, execute = Replica.__init__, KeyValueMachine._execute_transaction
+    start, execute = Replica.__init__, WriteExecutor._execute_transaction
     found_until = {}
 
     def start_replica(self, raft, new_state, *rest, **options):
@@ -42,7 +41,7 @@ def half_a_transaction_after_a_crash(patches):
 
         def new_marked_state():
             state = new_state()
-            found_until[state.machine] = last_index
+            found_until[state.machine._writes] = last_index
             return state
 
         start(self, raft, new_marked_state, *rest, **options)
@@ -53,17 +52,18 @@ def half_a_transaction_after_a_crash(patches):
         return execute(self, user, watched, half if half and is_found else calls, size)
 
     patches.setattr(Replica, "__init__", start_replica)
-    patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
+    patches.setattr(WriteExecutor, "_execute_transaction", execute_half)
 
 
 def half_a_transaction_after_an_election(patches):
     """The first transaction that a new leader commits sets only some of its keys."""
-    apply, execute = ReplicatedState.apply, KeyValueMachine._execute_transaction
+    apply, execute = ReplicatedState.apply, WriteExecutor._execute_transaction
     halved = {}
 
     def apply_entry(self, entry, reads=None):
         is_first = entry.term > self._last_applied_term
-        halved[self._machine] = is_first or halved.get(self._machine, False)
+        writes = self._machine._writes
+        halved[writes] = is_first or halved.get(writes, False)
         return apply(self, entry, reads)
 
     def execute_half(self, user, watched, calls, size):
@@ -72,7 +72,7 @@ def half_a_transaction_after_an_election(patches):
         return execute(self, user, watched, half if is_halved else calls, size)
 
     patches.setattr(ReplicatedState, "apply", apply_entry)
-    patches.setattr(KeyValueMachine, "_execute_transaction", execute_half)
+    patches.setattr(WriteExecutor, "_execute_transaction", execute_half)
 
 
 def read_enters_an_open_entry(patches):
@@ -87,12 +87,12 @@ def read_enters_an_open_entry(patches):
         state = self._replica.state
         if slot.read.may_take_long or not state.is_entry_open:
             return answer(self, slot, now)
-        machine = copy.copy(
-            state.machine
-        )  # with another `Context`, so that the entry is not harmed
-        machine._context = Context(machine._keyspace)
-        machine._context.index, machine._context.level = state.last_applied, state.level
-        reply = slot.read.reply(machine.query(slot.read.query))
+        machine = state.machine
+        context = Context(machine._keyspace)  # another one, so that the entry is not harmed
+        context.index, context.level = state.last_applied, state.level
+        reads = ReadExecutor(context, machine._user_table)
+        reads.date_ms = machine._reads.date_ms
+        reply = slot.read.reply(reads.execute(slot.read.query))
         self._set_reply(slot, encode_reply(reply, slot.protocol))
         return True
 

@@ -1,15 +1,15 @@
 """Planted bugs of users and permissions."""
 
+from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import FIRST_USERS
 from quorate.kv.formats import snapshot as sections
-from quorate.kv.machine import KeyValueMachine
 from quorate.node.auth.logins import Logins
 from quorate.node.authorizer import Authorizer
 
 
 def only_the_receiving_node_checks(patches):
     """Nothing is checked where a command takes effect."""
-    patches.setattr(KeyValueMachine, "_must_check", lambda _self, _user: False)
+    patches.setattr(UserTable, "must_check", lambda *_: False)
 
 
 def login_without_read_index(patches):

@@ -1,0 +1,41 @@
+"""The users in force, and which of them need a check where their commands take effect."""
+
+from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, User, Users, UsersChanged
+from quorate.kv.data.event_stream import EventStream
+from quorate.protocol.levels import Since
+
+
+class UserTable:
+    """Holds the present `Users`, and copies of their properties that compiled code reads faster.
+
+    Args:
+        events: gets `UsersChanged`.
+
+    Attributes:
+        users: as of the last entry; read-only.
+        trusts_anonymous: whether clients without a login may run all commands on all keys;
+            read-only.
+    """
+
+    def __init__(self, events: EventStream) -> None:
+        self._events = events
+        self.replace(FIRST_USERS)
+
+    def replace(self, users: Users) -> None:
+        self.users = users
+        self._unrestricted = users.unrestricted
+        self._limited_in_channels = users.limited_in_channels
+        self.trusts_anonymous = ANONYMOUS in self._unrestricted
+        self._events.add(UsersChanged(users))
+
+    def find(self, user: str) -> User:
+        """Returns the user with this id, or raises `NoLoginError`."""
+        return self.users.find(user)
+
+    def must_check(self, user: str, level: int) -> bool:
+        """Whether the user with this id may lack the right to a command or a key."""
+        return user not in self._unrestricted and level >= Since.USERS
+
+    def must_check_channels(self, user: str, level: int) -> bool:
+        """Whether the user with this id has all commands and keys, but may lack a channel."""
+        return user in self._limited_in_channels and level >= Since.MESSAGES

@@ -1,0 +1,319 @@
+"""Executes the writes of the log: commands, transactions, and changes of the cluster.
+
+Each write is executed by the rules of the level in force at its entry, so that old entries keep
+their meaning. The rules that only old levels have are in `old_levels`.
+"""
+
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from quorate.kv import blocking, transactions
+from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
+from quorate.kv.acl.user_table import UserTable
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.keyspace import (
+    DATABASES,
+    Keyspace,
+)
+from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.eviction.evictor import Evictor
+from quorate.kv.formats import short_writes
+from quorate.kv.formats.blocking_writes import Attempt, PutBack
+from quorate.kv.formats.entries import (
+    MALFORMED_REPLY,
+    OK_REPLY,
+    ChangeSettings,
+    LoggedCommand,
+    LoggedTransaction,
+    LongTransaction,
+    MarkReads,
+    ProposeMaxMemory,
+    SetMaxMemory,
+    Shrink,
+    Watched,
+    encode_reply,
+)
+from quorate.kv.formats.short_writes import Append, ShortWrite
+from quorate.kv.formats.subscriptions import (
+    CountSubscribers,
+    DropSubscribers,
+    SubscriberChange,
+    change_subscribers,
+)
+from quorate.kv.old_levels import caps
+from quorate.kv.old_levels.transactions import TransactionBudget
+from quorate.kv.table.access import categories_of
+from quorate.kv.table.context import Context
+from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
+from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
+from quorate.kv.writes import WITHOUT_DATA, AnyWrite, as_request
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
+from quorate.slices import pause_point
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_FEW_KEYS_BYTES: Final = 1024
+_BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
+_WATCHED_STEPS: Final = 5
+_ARGUMENTS_FREED_AT_ONCE: Final = 50_000
+
+
+class WriteExecutor:
+    """Executes decoded writes, and counts their work.
+
+    Args:
+        context: has the keyspace, and the index and level of the present entry.
+        user_table: decides on permissions.
+
+    Attributes:
+        position: that of the last command in its entry; random numbers depend on it.
+        entry_steps: the work of the present entry so far; read-only.
+        is_entry_spent: see `LeveledMachine`; read-only.
+    """
+
+    def __init__(self, context: Context, user_table: UserTable) -> None:
+        self.position = 0
+        self.entry_steps = 0
+        self.is_entry_spent = False
+        self._context = context
+        self._keyspace: Keyspace = context.keyspace
+        self._user_table = user_table
+        self._evictor = Evictor(context, self.count_steps)
+
+    def begin_entry(self, steps: int) -> None:
+        """Begins the next entry, which has done this much work before its first write."""
+        self.position = 0
+        self.entry_steps = steps
+        self.is_entry_spent = False  # every entry executes at least one write
+
+    def count_steps(self, steps: int) -> None:
+        """Adds work to the present entry."""
+        self.entry_steps += steps
+        self.is_entry_spent = (
+            self.entry_steps >= ENTRY_STEPS and self._context.level >= Since.ENTRY_WORK_LIMIT
+        )
+
+    def execute(self, write: AnyWrite, size: int) -> bytes:
+        """Executes a write that had this many bytes, and returns its encoded reply."""
+        if not self._keyspace.evicts or isinstance(write, WITHOUT_DATA):
+            return self._execute_and_count(write, size)
+        self._context.position = self.position  # for the evictor's random numbers
+        return self._evictor.run_write(partial(self._execute_and_count, write, size), size)
+
+    def _execute_and_count(self, write: AnyWrite, size: int) -> bytes:
+        context = self._context
+        context.steps = 0
+        try:
+            reply = self._dispatch(write, size)
+        except CommandError as error:
+            reply = encode_reply(ErrorReply(error.code, error.text))
+        if context.level >= Since.WORK_CEILING:
+            context.steps += len(reply) // COPIED_PER_STEP
+        self.count_steps(context.steps)
+        return reply
+
+    def _dispatch(self, write: AnyWrite, size: int) -> bytes:
+        if type(write) is LoggedCommand:
+            return self._execute_command(write, size)
+        if type(write) is LoggedTransaction:
+            return self._execute_transaction(write.user, write.watched, write.calls, size)
+        if isinstance(write, LongTransaction):
+            return self._execute_transaction(write.user, write.watched, write, size)
+        if isinstance(write, (Attempt, PutBack)):
+            return self._serve_blocked(write, size)
+        if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
+            return self._change_users(write)
+        if isinstance(write, (SetMaxMemory, ChangeSettings)):
+            return self._change_settings(write)
+        if isinstance(write, ProposeMaxMemory):
+            return self._set_default_max_memory(write)
+        if isinstance(write, (MarkReads, Shrink)):
+            return self._keep_up_cache(write)
+        if isinstance(write, (CountSubscribers, DropSubscribers)):
+            return self._change_subscribers(write)
+        if self._user_table.trusts_anonymous and self._needs_no_checks(write, size):
+            return short_writes.apply(write, self._keyspace)
+        return self._execute_command(as_request(write), size)
+
+    def _begin(self, database: int) -> Context:
+        """Prepares the execution of the next command in the present entry."""
+        context = self._context
+        context.database = self._keyspace.databases[database]
+        context.time_ms = self._keyspace.clock.now_ms
+        context.position = self.position = self.position + 1
+        context.marks_uses = self._keyspace.marks.has_table
+        return context
+
+    # ------------------------------------------------------------------ commands
+
+    def _execute_command(self, request: LoggedCommand, size: int) -> bytes:
+        arguments, keyspace, level = request.arguments, self._keyspace, self._context.level
+        command = COMMANDS.get(arguments[0]) if arguments else None
+        if command is None or command.level > level or level < Since.LOGGED_COMMANDS:
+            return MALFORMED_REPLY
+        try:
+            context = self._begin(request.database)
+        except IndexError:
+            return MALFORMED_REPLY
+        context.check_permission = None
+        if self._user_table.must_check(request.user, level):
+            context.check_permission = check = self._user_table.find(request.user).check
+            check(command, arguments, level)
+        elif self._user_table.must_check_channels(request.user, level):
+            context.check_permission = check = self._user_table.find(request.user).check_channels
+            check(command, arguments, level)
+        if command.may_add_data and keyspace.is_full:
+            raise out_of_memory()
+        context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
+        if level >= Since.REPLY_LIMIT:
+            context.max_reply_bytes = keyspace.max_reply_bytes
+        else:
+            context.max_reply_bytes = caps.max_reply_bytes(command)
+        reply = command.execute_in_entry(context, arguments)
+        while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
+            del arguments[-_ARGUMENTS_FREED_AT_ONCE:]
+            pause_point()
+        if type(reply) is int:
+            return _encode(reply)
+        if reply is OK:  # both shortcuts save a call
+            return OK_REPLY
+        return encode_reply(reply, cuts_arrays=level >= Since.REPLY_PARTS)
+
+    def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
+        """Whether a short write can reach no limit and publishes no event; if so, counts it."""
+        if self._context.level < Since.WORK_CEILING:
+            return not self._keyspace.max_memory
+        if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
+            return False
+        if self._keyspace.notifier.classes or self._keyspace.evicts:
+            return False
+        self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
+        return True
+
+    def _serve_blocked(self, write: Attempt | PutBack, size: int) -> bytes:
+        if self._context.level < Since.BLOCKING or write.database >= DATABASES:
+            return MALFORMED_REPLY
+        if isinstance(write, PutBack):
+            return blocking.put_back(self._begin(write.database), write)
+        sources, reply = blocking.sources_of(write), b""
+        try:
+            reply = self._execute_command(
+                LoggedCommand(write.database, write.user, write.arguments), size
+            )
+        finally:
+            was_empty = reply in blocking.NIL_REPLIES
+            event = blocking.Attempted(write.turn, write.database, sources, was_empty)
+            self._keyspace.events.add(event)
+        return reply
+
+    # ------------------------------------------------------------------ transactions
+
+    def _execute_transaction(
+        self, user: str, watched: list[Watched], calls: transactions.Calls, size: int
+    ) -> bytes:
+        keyspace, level = self._keyspace, self._context.level
+        try:
+            commands = transactions.commands_of(calls, level)
+        except msgspec.DecodeError:
+            return MALFORMED_REPLY
+        if commands is None or level < Since.TRANSACTIONS:
+            return MALFORMED_REPLY
+        if any(each.database >= DATABASES for each in watched):
+            return MALFORMED_REPLY
+        self._context.check_permission = None
+        if self._user_table.must_check(user, level) or (
+            self._user_table.must_check_channels(user, level)
+            and any(command.channel_right or command.is_scripting for command in commands)
+        ):
+            sender = self._user_table.find(user)
+            transactions.check(watched, calls, sender, level)
+            self._context.check_permission = sender.check
+        if keyspace.is_full and any(command.may_add_data for command in commands):
+            raise out_of_memory()
+        if level >= Since.WORK_CEILING:
+            self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
+        if watched and transactions.is_outdated(watched, keyspace):
+            return encode_reply(NULL_ARRAY)
+        if level < Since.LONG_TRANSACTIONS:
+            return encode_reply(self._execute_in_budget(calls))
+        has_scripts = any(command.is_scripting for command in commands)
+        return encode_reply(self._execute_all(calls, has_scripts=has_scripts), cuts_arrays=True)
+
+    def _execute_in_budget(self, calls: transactions.Calls) -> Reply:
+        budget, commands = TransactionBudget(), transactions.TRANSACTED
+        return [budget.execute(self._begin(db), commands[call[0]], call) for db, call in calls]
+
+    def _execute_all(self, calls: transactions.Calls, *, has_scripts: bool) -> Reply:
+        """Executes the commands of a transaction, and undoes all of them at a limit."""
+        keyspace = self._keyspace
+        execution = transactions.Execution(keyspace.max_reply_bytes)
+        reply: Reply
+        keyspace.begin_recording()
+        if has_scripts:
+            keyspace.scripts.begin_recording()
+        try:
+            reply = [
+                execution.execute(self._begin(database), arguments, keyspace.events.reader)
+                for database, arguments in calls
+            ]
+        except CommandError as error:
+            reply = transactions.aborted(error)
+        if isinstance(reply, ErrorReply):
+            keyspace.undo()
+            if has_scripts:
+                keyspace.scripts.undo()
+        if has_scripts:
+            keyspace.scripts.end_recording()
+        keyspace.end_recording()
+        return reply
+
+    # ------------------------------------------------------------------ the cluster
+
+    def _change_users(self, change: UserChange) -> bytes:
+        if self._context.level < Since.USERS:
+            return MALFORMED_REPLY
+        users, reply = apply_change(self._user_table.users, change)
+        if users != self._user_table.users:
+            self._user_table.replace(msgspec.structs.replace(users, index=self._context.index))
+        return encode_reply(reply)
+
+    def _change_settings(self, change: SetMaxMemory | ChangeSettings) -> bytes:
+        level, old = self._context.level, self._keyspace.settings
+        settings = None
+        if isinstance(change, ChangeSettings):
+            if level >= Since.CLUSTER_SETTINGS:
+                settings = with_changes(old, change.texts, level)
+        elif level >= Since.MAX_MEMORY:
+            settings = with_chosen_limit(old, change.size, level)
+        if settings is None:
+            return MALFORMED_REPLY
+        self._user_table.find(change.user).require("config|set", categories_of("admin"), b"", [])
+        self._keyspace.configure(settings)
+        return OK_REPLY
+
+    def _set_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:
+        if self._context.level < Since.FITTED_MEMORY:
+            return MALFORMED_REPLY
+        old = self._keyspace.settings
+        settings = with_default_limit(old, proposal.size, is_fitted=proposal.is_fitted)
+        if settings is None:
+            return encode_reply(0)
+        self._keyspace.configure(settings)
+        return encode_reply(1)
+
+    def _keep_up_cache(self, write: MarkReads | Shrink) -> bytes:
+        if self._context.level < Since.EVICTION:
+            return MALFORMED_REPLY
+        self._begin(0)
+        if isinstance(write, Shrink):
+            return encode_reply(int(self._evictor.shrink()))
+        self._evictor.mark_reads(write.key_hashes)
+        return OK_REPLY
+
+    def _change_subscribers(self, change: SubscriberChange) -> bytes:
+        if self._context.level < Since.MESSAGES:
+            return MALFORMED_REPLY
+        self._context.steps = change_subscribers(change, self._keyspace)
+        return OK_REPLY
