@@ -123,9 +123,8 @@ def _put_backs(waiter: Waiter, reply: Reply) -> Iterator[PutBack]:
     assert side is not None
     key, *rest = cast("list[Any]", reply)
     is_scored = side is Side.BY_SCORE
-    popped = rest[0] if isinstance(rest[0], list) else [rest if is_scored else rest[0]]
     write, size = PutBack(waiter.database, key, side, [], []), 0
-    for item in reversed(popped):
+    for item in reversed(_as_array(rest, is_scored=is_scored)):
         if len(write.elements) == MAX_PUT_BACK_ELEMENTS or size >= _PUT_BACK_BYTES:
             yield write
             write, size = PutBack(waiter.database, key, side, [], []), 0
@@ -134,3 +133,10 @@ def _put_backs(waiter: Waiter, reply: Reply) -> Iterator[PutBack]:
         if is_scored:
             write.scores.append(item[1])
     yield write
+
+
+def _as_array(popped: list[Any], *, is_scored: bool) -> list[Any]:
+    """Returns what follows the key in the reply of a pop, in the form of `BLMPOP` or `BZMPOP`."""
+    if isinstance(popped[0], list):
+        return popped[0]
+    return [popped] if is_scored else popped
