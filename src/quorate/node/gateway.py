@@ -263,6 +263,8 @@ class Gateway:
 
     def take_reports(self, reports: list[Report], now: int) -> None:
         """Handles the reports of the replica, over several turns if replies are large."""
+        if self.listeners.trackers.is_used:
+            self.listeners.trackers.send_collected()
         self._reports.extend(reports)
         self._reported_at = now
         if not self._reporter.is_paused:

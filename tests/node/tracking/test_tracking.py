@@ -83,6 +83,24 @@ def test_invalidation_follows_the_reply_with_the_old_value(cluster):
     assert replies == [b"OK", b"1", b"OK", *invalidations(b"k")]
 
 
+@pytest.mark.parametrize("request_", ["PING", "EXISTS other"])
+@pytest.mark.parametrize(
+    ("options", "write", "key"),
+    [("", "SET k 1", b"k"), ("BCAST", "SET k 1", b"k"), ("", "FLUSHALL", None)],
+)
+def test_ping_or_read_follows_the_invalidations_of_answered_writes(
+    cluster, writer, options, write, key, request_
+):
+    """A follower answered `PING` before it had applied a write, so the cache seemed current."""
+    client = tracking(cluster, options)
+    client.send("GET k")
+    cluster.holds = lambda packet: packet.to == client.server.id
+    assert writer.send(write) == [b"OK"]
+    assert client.send(request_) == []
+    cluster.release()
+    assert client.send() == [*invalidations(key), b"PONG" if request_ == "PING" else 0]
+
+
 def test_change_that_is_undone_invalidates_nothing(cluster, writer):
     client = tracking(cluster)
     client.send("GET k")

@@ -6,8 +6,9 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.subscriptions import ping_as_subscriber
+from quorate.node.connections.requests import EMPTY_QUERY, Read
 from quorate.node.connections.state import ConnectionState
-from quorate.node.parsing.definition import CommandResult, NodeFamily
+from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
@@ -24,11 +25,16 @@ def ping(context: NodeContext, *message: bytes) -> CommandResult:
     if len(message) > 1:
         raise CommandError("wrong number of arguments for 'ping' command")
     reply: Reply = message[0] if message else _PONG
-    if not context.state.is_subscribed or context.is_queued:
+    if context.is_queued:
         return reply
-    if context.state.protocol == 2:
-        reply = [b"pong", message[0] if message else b""]
-    return ping_as_subscriber(context, reply)
+    if context.state.is_subscribed:
+        if context.state.protocol == 2:
+            reply = [b"pong", message[0] if message else b""]
+        return ping_as_subscriber(context, reply)
+    if context.state.tracker is not None:
+        # As a read, it follows the invalidations of all writes that were answered before it.
+        return Barrier(Read(EMPTY_QUERY, lambda _: reply))
+    return reply
 
 
 @CONNECTION.command("ECHO message", "fast", "Answers its argument.")

@@ -151,15 +151,22 @@ class Trackers:
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
+        self.send_collected()
+        self._evict(_KEYS_PER_TURN)
+        self.keys.free(_KEYS_PER_TURN)
+        self._sender.release_held()
+        self.is_used = bool(self._trackers) or self.needs_turn or self._sender.is_holding
+
+    def send_collected(self) -> None:
+        """Sends the invalidations that several changes share: those of prefixes and of flushes.
+
+        Call it before reads are confirmed, so that their replies follow these invalidations too.
+        """
         self._broadcast()
         if self._was_flushed:
             self._was_flushed = False
             for tracker in self._trackers.values():
                 self.invalidate_all(tracker)
-        self._evict(_KEYS_PER_TURN)
-        self.keys.free(_KEYS_PER_TURN)
-        self._sender.release_held()
-        self.is_used = bool(self._trackers) or self.needs_turn or self._sender.is_holding
 
     def _broadcast(self) -> None:
         for changed, trackers in self.prefixes.take_changes():
