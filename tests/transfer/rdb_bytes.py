@@ -89,7 +89,7 @@ OWNED = {("consumer", b"g", b"c"): (3, 2), ("pending", b"g", b"5-5"): (b"c", 4, 
 RELEASED = {("consumer", b"g", b""): (0, -1), ("pending", b"g", b"5-5"): (b"", 4, 1)}
 OF_5_0 = {
     ("history",): (b"9-0", 2, b"0-0"),
-    ("group", b"g"): (b"5-5", None),
+    ("group", b"g"): (b"5-5", 0),
     ("consumer", b"g", b"c"): (3, 3),
 }
 PRODUCERS = bytes(2) + b"\x01\x01p\x01\x01i" + bytes(4)

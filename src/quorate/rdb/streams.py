@@ -41,7 +41,7 @@ _ENTRIES_PER_PAUSE: Final = 256
 
 def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
     """Yields a stream, lazily. Raises `RdbError` or `PackingError`."""
-    length, top_id = 0, MIN_ID
+    length, first_id, top_id = 0, b"", MIN_ID
     for _ in range(scanner.length()):
         node_id = scanner.string()
         if len(node_id) != ID_BYTES:
@@ -49,7 +49,7 @@ def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
         for entry in _entries(node_id, listpack(scanner.string())):
             if entry.id <= top_id:
                 raise scanner.damaged("the entries of a stream are out of order")
-            length, top_id = length + 1, entry.id
+            length, first_id, top_id = length + 1, first_id or entry.id, entry.id
             yield entry
     if scanner.length() != length:
         raise scanner.damaged("a stream has another length than it says")
@@ -61,7 +61,13 @@ def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
         max_deleted_id = _id(scanner)
         yield HistoryItem(last_id, min(scanner.length(), _MAX_COUNT), max_deleted_id)
     for _ in range(scanner.length()):
-        yield from _group_items(scanner, layout)
+        group, read_id = scanner.string(), _id(scanner)
+        if layout == 1:
+            entries_read = _implied_count(read_id, first_id, last_id, length)
+        else:
+            entries_read = scanner.length()
+        yield GroupItem(group, read_id, entries_read if entries_read <= _MAX_COUNT else None)
+        yield from _consumers(scanner, group, layout)
     if layout >= 4:
         _skip_producers(scanner)
 
@@ -121,10 +127,16 @@ def _take(items: Iterator[bytes], count: int) -> list[bytes]:
 # ---------------------------------------------------------------------- groups
 
 
-def _group_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
-    group, last_id = scanner.string(), _id(scanner)
-    entries_read = scanner.length() if layout >= 2 else UNKNOWN_COUNT
-    yield GroupItem(group, last_id, entries_read if entries_read <= _MAX_COUNT else None)
+def _implied_count(read_id: bytes, first_id: bytes, last_id: bytes, length: int) -> int:
+    """Returns how many entries a group of layout 1 has read, which is known only at both ends."""
+    if not length or read_id == last_id:
+        return length
+    if read_id <= first_id:
+        return int(read_id == first_id)
+    return UNKNOWN_COUNT
+
+
+def _consumers(scanner: Scanner, group: bytes, layout: int) -> Iterator[StreamItem]:
     pending = _GroupPending(scanner)
     for _ in range(scanner.length()):
         name, seen_ms = scanner.string(), max(0, scanner.integer(8))

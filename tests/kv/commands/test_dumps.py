@@ -6,7 +6,7 @@ import struct
 import msgspec
 import pytest
 from tests.kv.server import START_MS, Server
-from tests.transfer.rdb_bytes import VALUES, checked, string
+from tests.transfer.rdb_bytes import NODES, VALUES, checked, string
 from tests.transfer.sample_data import fill
 from tests.transfer.test_snapshot_records import Connection, keys_of
 
@@ -61,6 +61,17 @@ def test_every_encoding_is_restored(name):
         assert reply == BAD_DATA
     else:
         assert keys_of(server.machine, [0]) == {(0, b"k"): expected}
+
+
+@pytest.mark.parametrize(
+    ("last_read", "count"), [((5, 5), 0), ((5, 6), 1), ((7, 4), None), ((9, 0), 2), ((9, 1), None)]
+)
+def test_group_from_before_redis_7_gets_the_count_that_its_position_implies(last_read, count):
+    """Its `entries-read` was always unknown. The stream has 5-6 and 7-4, and once had 9-0."""
+    group = b"\x01\x01g" + bytes(last_read) + bytes(2)
+    server = Server()
+    assert restore(server, "k", 0, checked(b"\x0f" + NODES + group + b"\x09\x00")) is OK
+    assert keys_of(server.machine, [0])[0, b"k"].value["group", b"g"][1] == count
 
 
 def test_time_to_live():
