@@ -39,6 +39,13 @@ def test_time_is_that_of_the_entry():
     assert server.write("EVAL", "return redis.call('TIME')", 0) == [b"1700000000", b"7000"]
 
 
+def test_wait_answers_at_once_from_level_7_on():
+    script = "return redis.pcall('WAIT', 1, ARGV[1])"
+    assert Server(7).write("EVAL", script, 0, 0) == 0
+    assert Server(7).write("EVAL", script, 0, -1).text == "timeout is negative"
+    assert "not allowed" in Server(6).write("EVAL", script, 0, 0).text
+
+
 def test_each_command_has_random_numbers_of_its_own():
     server = Server()
     server.write("SADD", "s", *range(100))
@@ -139,9 +146,12 @@ def test_script_makes_no_key_that_clients_cannot_name():
 
 NOT_ALLOWED = (
     "ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVALSHA EVALSHA_RO EVAL_RO EXEC "
-    "FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
-    "WATCH"
+    "FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WATCH"
 )
+BY_LEVEL = {
+    6: "WAIT",
+    7: "PSUBSCRIBE PUNSUBSCRIBE RESTORE SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE",
+}
 
 
 @pytest.mark.parametrize("level", [6, 7])
@@ -153,4 +163,4 @@ def test_no_node_command_changes_the_error_that_a_script_gets(level):
         for name in COMMANDS
         if "not allowed" in str(server.write("EVAL", "return redis.pcall(ARGV[1])", 0, name))
     }
-    assert refused == {*NOT_ALLOWED.encode().split()}
+    assert refused == {*NOT_ALLOWED.encode().split(), *BY_LEVEL[level].encode().split()}

@@ -12,6 +12,7 @@ from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
+from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
 from quorate.kv.work import too_much_work
 from quorate.protocol.levels import Since
@@ -45,6 +46,14 @@ def time(context: Context) -> Reply:
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
+@_SERVER.command("WAIT numreplicas timeout", "@connection", "", level=Since.CORRECTED_REPLIES)
+def wait(_: Context, numreplicas: bytes, timeout: bytes) -> Reply:
+    """Answers at once, as in Redis. An entry cannot know which nodes have it, so it names none."""
+    parse_integer(numreplicas)
+    parse_timeout_ms(timeout)
+    return 0
+
+
 _FORBIDDEN: Final = frozenset(
     b"ACL AUTH BGSAVE CLIENT COMMAND CONFIG DEBUG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
     b"FCALL FCALL_RO FUNCTION HELLO INFO LASTSAVE MULTI ONCE QUIT RESET ROLE SCRIPT UNWATCH WAIT "
@@ -63,9 +72,10 @@ _FORBIDDEN_SINCE: Final = (
 )
 _CALLABLE: Final = {
     name: command
-    for name, command in (DATA_COMMANDS | CONSTANTS.commands | _SERVER.commands).items()
+    for name, command in (DATA_COMMANDS | CONSTANTS.commands).items()
     if name not in _FORBIDDEN_SINCE
-}
+} | _SERVER.commands
+"""`WAIT` is forbidden only below its level."""
 
 
 class ScriptHost:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.syntax import parse_integer
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import MAX_INTEGER, is_integer
 
 
 def syntax_error() -> CommandError:
@@ -119,3 +119,12 @@ def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKey
     return (
         [(key, rights) for key in arguments[position + 1 : stop]] if stop <= len(arguments) else []
     )
+
+
+def parse_timeout_ms(argument: bytes) -> int:
+    """Returns the timeout of `WAIT`, or that after `BLOCK`."""
+    if not is_integer(argument):
+        raise CommandError("timeout is not an integer or out of range")
+    if int(argument) < 0:
+        raise CommandError("timeout is negative")
+    return int(argument)

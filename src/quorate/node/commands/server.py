@@ -1,6 +1,7 @@
 """`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, and `SWAPDB` at level 1."""
 
 from quorate.kv.errors import CommandError
+from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
 from quorate.node.parsing.definition import NodeFamily
@@ -16,12 +17,10 @@ def time(context: NodeContext) -> Reply:
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
-@SERVER.command(
-    "WAIT numreplicas timeout", "noscript @connection", "How many other nodes have each write."
-)
+@SERVER.command("WAIT numreplicas timeout", "@connection", "How many other nodes have each write.")
 def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
     parse_integer(numreplicas)
-    _check_timeout(timeout)
+    parse_timeout_ms(timeout)
     return context.node.overview.majority - 1
 
 
@@ -36,17 +35,8 @@ def waitaof(context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: 
         raise CommandError("value is out of range, value must between 0 and 1")
     if not is_integer(numreplicas) or int(numreplicas) < 0:
         raise CommandError("value is out of range, must be positive")
-    _check_timeout(timeout)
+    parse_timeout_ms(timeout)
     return [1, context.node.overview.majority - 1]
-
-
-def _check_timeout(timeout: bytes) -> None:
-    try:
-        timeout_ms = parse_integer(timeout)
-    except CommandError:
-        raise CommandError("timeout is not an integer or out of range") from None
-    if timeout_ms < 0:
-        raise CommandError("timeout is negative")
 
 
 @SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")

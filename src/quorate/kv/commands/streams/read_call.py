@@ -9,14 +9,13 @@ from typing import Final
 from quorate.kv.commands.streams.arguments import (
     no_key_or_group,
     parse_id,
-    parse_integer_or,
     stream_of,
 )
 from quorate.kv.data.database import Database
 from quorate.kv.data.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, UsedKeys
-from quorate.kv.table.parsing import syntax_error
+from quorate.kv.table.parsing import parse_timeout_ms, syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
@@ -133,9 +132,7 @@ class StreamRead:
 
 
 def _parse_timeout(argument: bytes, date_ms: int) -> int:
-    timeout_ms = parse_integer_or(argument, "timeout is not an integer or out of range")
-    if timeout_ms < 0:
-        raise CommandError("timeout is negative")
+    timeout_ms = parse_timeout_ms(argument)
     if timeout_ms > MAX_INTEGER - date_ms:
         raise CommandError("timeout is out of range")
     return timeout_ms
