@@ -132,6 +132,12 @@ def test_sections_are_chosen_as_in_redis(single):
         assert [*info(single, words)] == titles.split()
 
 
+def test_memory_that_maxmemory_does_not_limit_is_all_but_the_data(single):
+    """Dashboards subtract it from `used_memory`, and compare the rest with `maxmemory`."""
+    fields = info(single, "memory")["Memory"]
+    assert fields["mem_not_counted_for_evict"] == fields["used_memory_overhead"]
+
+
 def test_keys_of_each_database(single):
     send(single, "SET k v", "SELECT 3", "MSET a 1 b 2", "SET c 3 PX 5000")
     assert info(single)["Keyspace"] == {

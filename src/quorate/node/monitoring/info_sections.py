@@ -75,6 +75,7 @@ def _memory(node: Sources) -> Fields:
         **_size("maxmemory", node.view.max_memory),
         "maxmemory_policy": node.figures.settings.eviction_policy.value,
         "mem_clients_slaves": 0,
+        "mem_not_counted_for_evict": max(0, used - data),
         "mem_clients_normal": node.client_memory.total_bytes,
         "mem_cluster_links": 0,
         "active_defrag_running": 0,
