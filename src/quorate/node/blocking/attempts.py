@@ -124,7 +124,7 @@ def _put_backs(waiter: Waiter, reply: Reply) -> Iterator[PutBack]:
     key, *rest = cast("list[Any]", reply)
     is_scored = side is Side.BY_SCORE
     write, size = PutBack(waiter.database, key, side, [], []), 0
-    for item in reversed(_as_array(rest, is_scored=is_scored)):
+    for item in _as_array(rest, is_scored=is_scored)[::-1]:
         if len(write.elements) == MAX_PUT_BACK_ELEMENTS or size >= _PUT_BACK_BYTES:
             yield write
             write, size = PutBack(waiter.database, key, side, [], []), 0
