@@ -290,6 +290,17 @@ def test_a_lost_password_is_reset_once(secure, admin):
     assert Talk(secure, secure.followers[0])("AUTH again", "AUTH third") == ["WRONGPASS", b"OK"]
 
 
+def test_denial_keeps_its_timestamps(secure, admin):
+    """They were computed from two rounded clocks for each reply, and so moved by a millisecond."""
+    assert admin("AUTH app wrong") == ["WRONGPASS"]
+    shown = set()
+    for _ in range(5):
+        ((entry,),) = admin("ACL LOG", wait=SECOND // 10 + 300)
+        fields = dict(zip(entry[::2], entry[1::2], strict=True))
+        shown.add((fields[b"timestamp-created"], fields[b"timestamp-last-updated"]))
+    assert len(shown) == 1
+
+
 def test_passwords_reach_no_disk_no_error_and_no_line_of_the_log(secure, admin):
     assert admin("ACL SETUSER a\x1b >hunter2", "ACL SETUSER b hunter2") == [b"OK", "ERR"]
     admin.send(

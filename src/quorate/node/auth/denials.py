@@ -21,6 +21,9 @@ class _Denial:
     last_at: int = 0
     count: int = 0
     client: str = ""
+    # Unix times, fixed when they are first shown: a new conversion may give another millisecond.
+    first_ms: int = 0
+    last_ms: int = 0
 
 
 class Denials:
@@ -47,7 +50,7 @@ class Denials:
             denial = _Denial(self._next_id, now)
             self._next_id += 1
         denial.count += 1
-        denial.last_at = now
+        denial.last_at, denial.last_ms = now, 0
         denial.client = describe_client(connection, now)
         self._latest[kind] = denial
         if len(self._latest) > MAX_DENIALS:
@@ -58,7 +61,11 @@ class Denials:
 
     def describe(self, count: int, now: int, date_ms: int) -> Reply:
         """Returns the denials, newest first; `date_ms` is the Unix time at `now`."""
-        latest = islice(reversed(self._latest.items()), max(0, count))
+        latest = [*islice(reversed(self._latest.items()), max(0, count))]
+        for _, denial in latest:
+            denial.first_ms = denial.first_ms or date_ms - (now - denial.first_at) // 1000
+            last_ms = denial.last_ms or date_ms - (now - denial.last_at) // 1000
+            denial.last_ms = max(denial.first_ms, last_ms)
         return [
             {
                 "count": denial.count,
@@ -69,8 +76,8 @@ class Denials:
                 "age-seconds": (now - denial.last_at) // 1000 / 1000,
                 "client-info": denial.client,
                 "entry-id": denial.id,
-                "timestamp-created": date_ms - (now - denial.first_at) // 1000,
-                "timestamp-last-updated": date_ms - (now - denial.last_at) // 1000,
+                "timestamp-created": denial.first_ms,
+                "timestamp-last-updated": denial.last_ms,
             }
             for (reason, context, subject, user), denial in latest
         ]
