@@ -292,6 +292,7 @@ def test_a_lost_password_is_reset_once(secure, admin):
 
 def test_denial_keeps_its_timestamps(secure, admin):
     """They were computed from two rounded clocks for each reply, and so moved by a millisecond."""
+    secure.run(500)  # to the middle of a millisecond
     assert admin("AUTH app wrong") == ["WRONGPASS"]
     shown = set()
     for _ in range(5):
