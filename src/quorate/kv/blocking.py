@@ -13,9 +13,13 @@ from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY, encode_reply
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Probe, Side
-from quorate.protocol.replies import NULL_ARRAY
+from quorate.protocol.replies import NULL_ARRAY, ErrorReply
 
 NIL_REPLIES: Final = (encode_reply(None), encode_reply(NULL_ARRAY))
+TOO_LATE: Final = ErrorReply(
+    "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
+)
+"""The reply to an `Attempt` after its deadline."""
 _ELEMENT_STEPS: Final = 20
 
 
@@ -25,7 +29,7 @@ class Attempted(Event, frozen=True):
     Attributes:
         turn: that of the attempt.
         database: its number.
-        sources: those of the call's `Demand`.
+        sources: those of the call's `Demand`; none if it came too late.
         was_empty: whether it found nothing.
     """
 

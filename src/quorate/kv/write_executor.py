@@ -196,7 +196,12 @@ class WriteExecutor:
         if self._context.level < Since.BLOCKING or write.database >= DATABASES:
             return MALFORMED_REPLY
         if isinstance(write, PutBack):
+            self._context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
             return blocking.put_back(self._begin(write.database), write)
+        if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
+            event = blocking.Attempted(write.turn, write.database, (), was_empty=False)
+            self._keyspace.events.add(event)
+            return encode_reply(blocking.TOO_LATE)
         sources, reply = blocking.sources_of(write), b""
         try:
             reply = self._execute_command(

@@ -241,7 +241,10 @@ class Replica(Generic[QueryT, ResultT]):
         ]
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
-        """Lets reads see the present time: for keys that expire, and idle times of consumers."""
+        """Gives reads the present time, for times to live and idle times of consumers.
+
+        Only the time of an entry makes a key expire, so no read gets ahead of the log.
+        """
         if is_needed and not self.jobs.is_busy:
             self.state.set_time(self._raft.time_ms(now))
 
@@ -318,6 +321,7 @@ class Replica(Generic[QueryT, ResultT]):
     def quarantine(self) -> None:
         """Stops this node from passing its state to others; see `Raft.quarantine`."""
         self._raft.quarantine()
+        self._submissions.interrupt(except_term=None)  # their results would come from this state
 
     def set_quarantined_peers(self, peers: list[NodeId]) -> None:
         """Records which other nodes are quarantined."""

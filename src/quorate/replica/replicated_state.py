@@ -325,7 +325,11 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def set_time(self, time_ms: int) -> None:
         """Sets the current cluster time, for reads that depend on the time."""
         if self._level >= Since.DATES and self._leveled is not None:
-            self._leveled.set_date(max(time_ms, self._time_ms) + self.calendar.stored_offset_ms)
+            self._leveled.set_date(self.stored_date_at(time_ms))
+
+    def stored_date_at(self, time_ms: int) -> int:
+        """Returns the machine's date at a cluster time, or at the last entry if that is later."""
+        return max(time_ms, self._time_ms) + self.calendar.stored_offset_ms
 
     def date_of(self, entry: Entry) -> int | None:
         """Returns the `date_ms` that the next entry would give; None at level 1, which has none."""

@@ -188,8 +188,11 @@ class Submissions:
         led_term = self._raft.current_term if self._raft.is_leader else None
         if next(iter(self._proposed.values())).term == led_term:
             return  # the first has the oldest term, so all are of this one
-        deposed = [index for index, p in self._proposed.items() if p.term != led_term]
-        for index in deposed:
+        self.interrupt(except_term=led_term)
+
+    def interrupt(self, *, except_term: int | None) -> None:
+        """Reports the proposed entries as interrupted, except those of one term."""
+        for index in [index for index, p in self._proposed.items() if p.term != except_term]:
             proposed = self._proposed.pop(index)
             self._proposed_bytes -= proposed.size
             if not isinstance(proposed.waiting, ForwardedProposal):

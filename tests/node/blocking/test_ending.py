@@ -4,8 +4,11 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 from tests.node.cluster import SECOND
 
-from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS
+from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, PutBack
+from quorate.kv.formats.entries import encode_request
+from quorate.kv.table.demand import Side
 from quorate.node.blocking.clients import MAX_INPUT_BYTES
+from quorate.raft.messages import Forward
 
 
 def kill(cluster, client):
@@ -161,3 +164,53 @@ def test_node_that_cannot_serve_closes_its_waiters(cluster, fault):
     fault(cluster)
     cluster.run(5 * SECOND)
     assert (waiter.is_closed, waiter.take()) == (True, b"")
+
+
+@pytest.mark.parametrize(
+    ("wait", "push"),
+    [
+        ("BLMOVE k to LEFT LEFT 0", "RPUSH k job"),
+        ("XREADGROUP GROUP g c BLOCK 0 NOACK STREAMS s >", "XADD s * f job"),
+    ],
+)
+def test_attempt_takes_nothing_long_after_its_client_was_sent_away(cluster, wait, push):
+    cluster.call("XGROUP CREATE s g $ MKSTREAM")
+    waiter = cluster.send(cluster.follower, wait)
+    cluster.loses = lambda packet: isinstance(packet.message, Forward)
+    cluster.call(push)
+    cluster.isolate(cluster.follower.id)
+    cluster.run(5 * SECOND)
+    assert waiter.take().startswith(b"-UNKNOWN")
+    cluster.heal()
+    cluster.run(SECOND)
+    assert cluster.follower.node.gateway.is_idle
+    successor = cluster.send(cluster.leader, wait)
+    cluster.run(SECOND)
+    assert successor.take().endswith(b"job\r\n")
+
+
+def test_waiter_outlasts_an_attempt_that_comes_too_late(cluster):
+    waiter = cluster.send(cluster.follower, "BLPOP k 0")
+    cluster.holds = lambda packet: isinstance(packet.message, Forward)
+    cluster.call("RPUSH k a")
+    date_ms = cluster.leader.clock.unix_ms + 60_000
+    cluster.leader.node.replica.correct_date(date_ms, cluster.now, shifts_deadlines=False)
+    cluster.leader.wake()
+    cluster.release()
+    cluster.run(5 * MS)
+    assert (waiter.take_replies(), cluster.attempts()) == ([[b"k", b"a"]], 2)
+
+
+def test_quarantined_leader_puts_back_nothing_from_its_own_state(cluster):
+    leader = cluster.leader
+    cluster.send(leader, "BLPOP k 0")
+    cluster.call("RPUSH k opens-the-session")
+    cluster.call("RPUSH k a")
+    leader.node.state.machine.apply(encode_request(PutBack(0, b"k", Side.LEFT, [b"wrong"], [])))
+    cluster.holds = lambda packet: packet.to == leader.id
+    waiter = cluster.send(leader, "BLPOP k 0")
+    leader.node.quarantine("it differs", cluster.now)
+    cluster.release()
+    cluster.run(SECOND)
+    assert (waiter.is_closed, waiter.take()) == (True, b"")
+    assert cluster.call("LRANGE k 0 -1", cluster.follower) == [b"a"]

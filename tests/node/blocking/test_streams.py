@@ -4,6 +4,7 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 
 from quorate.kv.commands.streams.waiting import UNSEEN_MS
+from quorate.node.blocking.clients import MAX_SERVED
 from quorate.node.blocking.turns import TURN_US
 
 
@@ -30,6 +31,14 @@ def test_all_readers_get_what_follows_their_arrival_without_a_write(cluster):
     assert [reader.take_replies() for reader in readers] == [[entries(2, 3)]] * 6
     assert cluster.call("XREAD COUNT 1 BLOCK 0 STREAMS s 1", cluster.follower) == entries(2)
     assert cluster.attempts() == 0
+
+
+def test_many_readers_are_served_over_several_turns(cluster):
+    wait = "XREAD BLOCK 0 STREAMS s 0"
+    readers = [cluster.send(cluster.leader, wait) for _ in range(MAX_SERVED + 1)]
+    add(cluster, 1)
+    (reply,) = {reader.take() for reader in readers}
+    assert 0 < cluster.leader.largest_turn < len(reply) * len(readers)
 
 
 def test_last_id_is_that_at_the_read_index(cluster):

@@ -11,6 +11,7 @@ from quorate.node.blocking.turns import TURN_US
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.parser import MAX_BLOCKING_KEYS
 from quorate.raft.messages import AppendEntries, Forward, ReadIndex
+from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import Levels
 
@@ -33,6 +34,22 @@ def test_push_on_one_node_serves_a_waiter_on_another(cluster, wait, push, reply)
     assert not waiter.take()
     cluster.call(push, cluster.other)
     assert waiter.take_replies() == [reply]
+
+
+def test_push_reaches_a_waiter_on_a_follower_with_7_message_delays_and_no_timer():
+    """The push takes 2, the news of its commit 1, and the forwarded attempt 4."""
+    cluster = QueueCluster(settings=Settings(spare_delay_us=SPARE_DELAY_US))
+    waiter = cluster.send(cluster.follower, "BLPOP k 0", "BLPOP k 0")
+    cluster.call("RPUSH k opens-the-session")
+    waiter.take()
+    cluster.run(50 * MS)
+    cluster.holds = lambda _: True
+    cluster.send(cluster.leader, "RPUSH k x")
+    for _ in range(7):
+        for packet in cluster.take_held():
+            cluster.hand_over(packet)
+        cluster.settle()
+    assert waiter.take_replies() == [[b"k", b"x"]]
 
 
 def test_idle_waiters_and_timeouts_write_nothing(cluster):

@@ -73,10 +73,13 @@ def test_session_that_expires_under_a_write_is_reported(forgetful):
     assert replies == [1, OUTCOME_UNKNOWN]
 
 
-def test_node_that_stops_without_a_leader_does_not_wait(cluster):
+@pytest.mark.parametrize("was_removed", [False, True])
+def test_node_that_stops_without_a_leader_does_not_wait(cluster, was_removed):
     follower, replies = follower_of(cluster), []
     cluster.isolate(follower.id)
     increment(follower, replies)
+    if was_removed:
+        follower.node.removed()
     follower.node.leave()
     cluster.run(2 * SECOND)
     assert replies == [OUTCOME_UNKNOWN]

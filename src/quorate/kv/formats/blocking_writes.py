@@ -18,12 +18,14 @@ class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         database: its number.
         user: the id of the sender.
         arguments: name of the command in capitals, and arguments.
+        deadline_ms: it is refused in an entry with a later stored date; 0 for no limit.
     """
 
     turn: int
     database: Annotated[int, msgspec.Meta(ge=0)]
     user: str
     arguments: list[bytes]
+    deadline_ms: int = 0
 
 
 class PutBack(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=31):

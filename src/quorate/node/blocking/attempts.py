@@ -4,6 +4,10 @@ An attempt cannot be withdrawn, so it may pop an element for a client that has g
 put back. Several must return in the reverse order of their pops, or they would change places. So
 they are held until the attempts that were in flight with them have their outcomes, and the node
 serves no queue meanwhile.
+
+The node repeats an attempt until it has an outcome, even after a long partition. By then its client
+has reconnected elsewhere, and would miss a job that `BLMOVE` or `XREADGROUP` takes in its name. So
+an attempt has a deadline, after which the machine refuses it.
 """
 
 from collections.abc import Iterator
@@ -65,12 +69,14 @@ class Attempts:
         """When the oldest attempt in flight began."""
         return next(iter(self._began_at.values()), None)
 
-    def submit(self, waiter: Waiter, turn: int, now: int) -> None:
+    def submit(self, waiter: Waiter, turn: int, now: int, *, deadline_ms: int) -> None:
+        """Makes an attempt for a waiter; see `Attempt` for the arguments."""
         waiter.turn, waiter.attempted_at = turn, now
         self._last_number += 1
         self._began_at[self._last_number] = now
         self._statistics.attempts += 1
-        attempt = Attempt(turn, waiter.database, waiter.connection.state.user, waiter.arguments)
+        user = waiter.connection.state.user
+        attempt = Attempt(turn, waiter.database, user, waiter.arguments, deadline_ms)
         on_reply = partial(self._answered, waiter, turn, self._last_number)
         self._writes.add(encode_request(attempt), on_reply, now)
 

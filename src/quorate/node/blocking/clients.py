@@ -1,4 +1,4 @@
-"""Leads each blocking call of a node from its arrival to its reply.
+"""Handles each blocking call of a node, from its arrival to its reply.
 
 A waiter is in one of three phases, and its connection has a `Wait` in each:
 
@@ -16,6 +16,7 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from quorate.kv.blocking import TOO_LATE
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
@@ -46,6 +47,8 @@ WAITER_BYTES: Final = 4 * 1024
 """Waiters may take this much memory for each possible connection, plus `node_pending_bytes`."""
 MAX_INPUT_BYTES: Final = 64 * 1024
 """The node reads this much behind a waiter, in order to see the end of the client's input."""
+MAX_SERVED: Final = 250
+"""How many queues and waiters are served at a time, so that the node keeps answering its peers."""
 
 _UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
@@ -123,9 +126,7 @@ class BlockedClients:
         self._bytes += waiter.size
         waiter.rank = (waiter.rank[0], next(self._arrivals))
         if not self._serve_at_once(waiter, now):
-            read = Read(EMPTY_QUERY, partial(self._examine, waiter))
-            slot = self._pending.add(connection, read, size=REQUEST_BYTES, now=now)
-            self._await_read(waiter, slot)
+            self._request_read_index(waiter, now)
 
     def _check_memory(self, waiter: Waiter) -> None:
         limits = self._parser.limits
@@ -149,6 +150,11 @@ class BlockedClients:
         return False
 
     # ------------------------------------------------------------------ reading
+
+    def _request_read_index(self, waiter: Waiter, now: int) -> None:
+        read = Read(EMPTY_QUERY, partial(self._examine, waiter))
+        slot = self._pending.add(waiter.connection, read, size=REQUEST_BYTES, now=now)
+        self._await_read(waiter, slot)
 
     def _await_read(self, waiter: Waiter, slot: ReplySlot) -> None:
         slot.is_muted, waiter.slot = waiter.is_muted, slot
@@ -228,24 +234,28 @@ class BlockedClients:
         if not self._can_serve:
             self.close_all()
             self.queues.changed.clear()
-        elif self.queues.changed and self._may_probe:
-            changed, self.queues.changed = self.queues.changed, {}
-            for source in changed:
-                self._serve_queue(source, now)
+        elif self._may_probe:
+            changed, left = self.queues.changed, MAX_SERVED
+            while changed and left > 0:
+                left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
 
-    def _serve_queue(self, source: Source, now: int) -> None:
+    def _serve_queue(self, source: Source, most: int, now: int) -> int:
+        """Serves the waiters that can get something, up to `most`; returns how many it served."""
         waiter, supply = self.queues.first(source), self._probes.supply(source)
-        if waiter is None:
-            return
+        assert waiter is not None, "only a source with a queue counts as changed"
         # After an attempt, an error may come from a state that is older than that attempt.
         has_failed = waiter.demand.ends_on_error and not self.turns.has_claim(source)
         serves_all = has_failed if supply is None else supply > 0 and not waiter.demand.count
-        while waiter is not None:
-            share = 1 if serves_all else self.turns.share(source, supply or 0, now)
-            if not share and not (supply == 0 and self.turns.take_wish(source)):
-                return
-            self._serve(waiter, source, max(1, share), now)
+        for served in range(most):
             waiter = self.queues.first(source)
+            if waiter is None:
+                return served
+            share = 1 if serves_all else self.turns.share(source, supply or 0, now)
+            if not share and not (supply == 0 and self.turns.take_loss(source)):
+                return served
+            self._serve(waiter, source, max(1, share), now)
+        self.queues.note_change(source)
+        return most
 
     def _serve(self, waiter: Waiter, source: Source, share: int, now: int) -> None:
         """Executes a call, or gives its client the turn. It may claim `share` elements."""
@@ -258,11 +268,17 @@ class BlockedClients:
             turn = self.turns.hold(source, elements, now) if elements else self.turns.new_turn()
             self._finish(waiter, encode_integer(turn), now)
         elif elements:
-            self._attempts.submit(waiter, self.turns.claim(source, elements), now)
-            if waiter.connection.wait is None:
-                self._wait(waiter)
+            self._attempt(waiter, self.turns.claim(source, elements), now)
         else:
             self._read_again(waiter, now)
+
+    def _attempt(self, waiter: Waiter, turn: int, now: int) -> None:
+        """Submits an attempt that expires when its client may get `UNKNOWN`."""
+        date_ms = self._replica.state.stored_date_at(self._replica.raft.time_ms(now))
+        timeout_ms = self._parser.limits.command_timeout_us // 1000
+        self._attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
+        if waiter.connection.wait is None:
+            self._wait(waiter)
 
     def _is_permitted(self, waiter: Waiter, now: int) -> bool:
         """Returns whether the user may still make the call. If not, the waiter gets the error."""
@@ -280,6 +296,10 @@ class BlockedClients:
             self.turns.release(outcome.turn)
         if waiter.turn != outcome.turn:
             self._attempts.discard(outcome)
+        elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
+            waiter.turn = 0
+            self._stop_waiting(waiter.connection, now)
+            self._request_read_index(waiter, now)
         elif outcome.encoded:
             self._finish(waiter, outcome.encoded, now)
         else:

@@ -1,6 +1,7 @@
 """The idle waiters of one node: a queue for each source, the longest wait first."""
 
 from bisect import bisect_left, insort
+from collections import OrderedDict
 
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import AllKeysChanged, KeyChanged
@@ -22,7 +23,7 @@ class WaitQueues:
     """
 
     def __init__(self, interest: KeyInterest) -> None:
-        self.changed: dict[Source, None] = {}
+        self.changed: OrderedDict[Source, None] = OrderedDict()
         self._interest = interest
         self._queues: dict[Source, list[Waiter]] = {}
         self._sources: dict[bytes, dict[Source, None]] = {}  # by key
@@ -61,7 +62,7 @@ class WaitQueues:
             self.changed.update(self._sources[event.key])
 
     def note_change_of_all(self) -> None:
-        self.changed = dict.fromkeys(self._queues)
+        self.changed.update(dict.fromkeys(self._queues))
 
     def _open(self, source: Source) -> None:
         key = source[1][1]

@@ -72,8 +72,8 @@ class Turns:
     def has_claim(self, source: Source) -> bool:
         return source in self._claimed
 
-    def take_wish(self, source: Source) -> bool:
-        """Returns once whether to make an attempt on an empty source, to be owed an element."""
+    def take_loss(self, source: Source) -> bool:
+        """Returns once whether this node has lost a race, and needs an empty attempt to be owed."""
         has_lost = source in self._lost
         self._lost.discard(source)
         is_owed = self._node in self._owed.get(hash(source), [])

@@ -1,4 +1,4 @@
-"""One blocking call of one connection. `node.blocking` leads it to its reply."""
+"""One blocking call of one connection. `node.blocking` handles it."""
 
 from collections.abc import Callable
 from typing import Final

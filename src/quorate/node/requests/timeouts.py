@@ -77,6 +77,7 @@ class Timeouts:
         elif is_hopeless:
             while self._unanswered:
                 pending.abandon(next(iter(self._unanswered)))
+        if is_hopeless:
             pending.node_writes.abandon_all(now)
         self._abandon_due(now)
         pending.abandon_lost_reads()
