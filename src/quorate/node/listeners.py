@@ -4,6 +4,8 @@ All three are local to a node, and live on the events of its machine. A node wit
 pays a few tests for each turn.
 """
 
+from typing import Final
+
 from quorate.kv.blocking import Attempted
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import (
@@ -19,6 +21,13 @@ from quorate.node.blocking.clients import BlockedClients
 from quorate.node.connections.connection import Connection
 from quorate.node.messages.broker import Broker
 from quorate.node.tracking.trackers import Trackers
+
+LINGER_US: Final = 1_000_000
+"""A follower asks for commits this long after its last such client.
+
+It asks in its answer to an entry. A worker that returned between the arrival of a push and its
+commit would otherwise get the job only with the next heartbeat.
+"""
 
 
 class Listeners:
@@ -38,15 +47,17 @@ class Listeners:
         self.blocked = blocked
         self.broker = broker
         self.trackers = trackers
+        self._wants_commits_until = 0
 
-    @property
-    def is_listening(self) -> bool:
-        """Whether any client waits for events, so that entries should be applied soon."""
-        return (
+    def wants_commits(self, now: int) -> bool:
+        """Returns whether clients wait for events, or did so recently. Call it after each turn."""
+        if (
             self.interest.is_active
             or self.blocked.is_active
             or (self.broker.is_used and self.broker.is_listening)
-        )
+        ):
+            self._wants_commits_until = now + LINGER_US
+        return now < self._wants_commits_until
 
     def take_event(self, event: Event, now: int) -> None:
         if isinstance(event, (KeyChanged, AllKeysChanged)):

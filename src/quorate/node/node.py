@@ -347,7 +347,7 @@ class Node:
         if self.gateway.listeners.trackers.is_used:
             self._deliver_events(clients, now)  # of the reads that were just answered
         self.gateway.end_turn(clients, now)
-        self.replica.want_commits(is_wanted=self.gateway.listeners.is_listening)
+        self.replica.want_commits(is_wanted=self.gateway.listeners.wants_commits(now))
         self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)

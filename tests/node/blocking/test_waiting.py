@@ -52,6 +52,18 @@ def test_push_reaches_a_waiter_on_a_follower_with_7_message_delays_and_no_timer(
     assert waiter.take_replies() == [[b"k", b"x"]]
 
 
+def test_worker_that_returns_during_a_push_does_not_wait_for_a_heartbeat(cluster):
+    worker = cluster.send(cluster.follower, "BLPOP k 0")
+    cluster.call("RPUSH k a")
+    cluster.follower.writes_are_stalled = cluster.other.writes_are_stalled = True
+    cluster.send(cluster.leader, "RPUSH k b")
+    worker.send("BLPOP", "k", 0)
+    cluster.settle()
+    cluster.heal()
+    cluster.run(5 * MS)
+    assert worker.take_replies() == [[b"k", b"a"], [b"k", b"b"]]
+
+
 def test_idle_waiters_and_timeouts_write_nothing(cluster):
     last_index = cluster.leader.node.raft.last_index
     waiters = [cluster.send(server, "BLMOVE k to LEFT LEFT 0.3") for server in cluster.up]
