@@ -1,0 +1,1 @@
+"""The parts of `benchmarks.jobs`: the servers, the programs with their queues, and the ledger."""

@@ -1,0 +1,119 @@
+"""The programs that are measured, and a supervisor for their processes."""
+
+import os
+import subprocess
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Self
+
+from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger
+from benchmarks.harness.jobs.servers import Servers
+
+_ROOT = Path(__file__).parents[3]
+INSTALLED = _ROOT / "build/jobs"
+"""Where `make bench-jobs` installs the programs."""
+_PYTHON = (str(INSTALLED / "bin/python"), "-m")
+_CELERY = "benchmarks.harness.jobs.celery_application"
+_RQ = "benchmarks.harness.jobs.rq_application"
+_BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
+_SUPERVISE_S = 0.1
+
+
+@dataclass(frozen=True)
+class Program:
+    """A library for jobs, and the way in which it connects.
+
+    Attributes:
+        name: the library.
+        client: `Sentinel` or `quorate.Redis`.
+        application: the command that takes `produce` and `inspect`.
+        worker: the command of a worker; `{number}` is replaced.
+        workers: how many worker processes run.
+        pops_plainly: whether a job is kept nowhere between its pop and the worker's next write.
+    """
+
+    name: str
+    client: str
+    application: tuple[str, ...]
+    worker: tuple[str, ...]
+    workers: int
+    pops_plainly: bool = False
+
+
+def celery(client: str) -> Program:
+    worker = (*_PYTHON, "celery", f"--app={_CELERY}", "worker", "--pool=solo", "-n", "w{number}")
+    return Program("Celery", client, (*_PYTHON, _CELERY), worker, workers=4, pops_plainly=True)
+
+
+def rq(client: str) -> Program:
+    """The default class of workers forks for each job, and would measure little else."""
+    worker = (*_PYTHON, "rq.cli", "worker", f"--config={_RQ}", "--worker-class=rq.SimpleWorker")
+    worker += ("--quiet", "--maintenance-interval=5", "--worker-ttl=20")
+    if client != "Sentinel":
+        worker += (f"--connection-class={client}",)
+    return Program("RQ", client, (*_PYTHON, _RQ), worker, workers=6)
+
+
+def bullmq() -> Program:
+    return Program("BullMQ", "Sentinel", _BULLMQ, (*_BULLMQ, "work"), workers=2)
+
+
+class Supervisor:
+    """Runs a program's processes. While its context is open, it restarts workers that quit.
+
+    Attributes:
+        restarts: how many workers it has restarted.
+    """
+
+    def __init__(self, program: Program, servers: Servers, ledger: Ledger) -> None:
+        self.restarts = 0
+        self._program = program
+        self._host = servers.application_host
+        self._environment = os.environ | {
+            "PYTHONPATH": f"{_ROOT}:{_ROOT / 'src'}",
+            "NODE_PATH": str(INSTALLED / "node_modules"),
+            "JOBS_SERVERS": ",".join(servers.sentinels),
+            "JOBS_CLIENT": program.client,
+            PATH_VARIABLE: str(ledger.path),
+        }
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._supervise)
+
+    def produce(self, jobs: range, seconds: float) -> subprocess.Popen[bytes]:
+        """Starts a producer that spreads these jobs over the seconds."""
+        arguments = ("produce", jobs.start, len(jobs), seconds)
+        return self._start("producer", *self._program.application, *arguments)
+
+    def inspect(self) -> subprocess.Popen[bytes]:
+        """Starts a process that records the jobs that the program still holds."""
+        return self._start("inspector", *self._program.application, "inspect")
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stopping.set()
+        self._thread.join()
+
+    def _supervise(self) -> None:
+        workers = [self._start_worker(number) for number in range(self._program.workers)]
+        while not self._stopping.wait(_SUPERVISE_S):
+            for number, worker in enumerate(workers):
+                if worker.poll() is not None:
+                    self.restarts += 1
+                    workers[number] = self._start_worker(number)
+        for worker in workers:
+            worker.kill()
+            worker.wait()
+
+    def _start_worker(self, number: int) -> subprocess.Popen[bytes]:
+        command = (word.replace("{number}", str(number)) for word in self._program.worker)
+        return self._start(f"worker-{number}", *command)
+
+    def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
+        with (self._host.directory / f"{name}.log").open("ab") as log:
+            return self._host.start(
+                *command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )

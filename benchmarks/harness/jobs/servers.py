@@ -1,0 +1,208 @@
+"""The two systems, each on three machines of a private network, and the faults of those machines.
+
+The proxies of `quorate torture` cannot cut off a Redis, because Sentinel hands one address of a
+server to replicas and clients alike. So both systems run in network name spaces.
+"""
+
+import contextlib
+import json
+import subprocess
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TypeVar
+
+from benchmarks.harness.systems.system import START_TIMEOUT_S, find_program
+from tests.support.networks import CLIENT_PORT, Host, Network
+
+T = TypeVar("T")
+
+SENTINEL_PORT = 26379
+REDIS_SETTINGS = """\
+appendonly yes
+appendfsync always
+save ""
+min-replicas-to-write 1
+min-replicas-max-lag 1
+repl-diskless-sync-delay 0
+"""
+"""The safest that Redis offers: every write is synced, and a lone master soon refuses writes."""
+SENTINEL_SETTINGS = """\
+sentinel down-after-milliseconds mymaster 1000
+sentinel failover-timeout mymaster 3000
+"""
+"""About as quick as an election of Quorate; the defaults are 30 s and 3 minutes."""
+_POLL_S = 0.1
+_SAMPLE_S = 0.3
+
+
+def redis_program(name: str) -> str:
+    return find_program([f"build/redis/bin/{name}", name], "apt-get install redis-server")
+
+
+def wait_for(find: Callable[[], T | None], what: str) -> T:
+    """Returns the first result of `find` that is true."""
+    deadline = time.perf_counter() + START_TIMEOUT_S
+    while not (found := find()):
+        if time.perf_counter() > deadline:
+            raise TimeoutError(f"waited {START_TIMEOUT_S:g} s for {what}")
+        time.sleep(_POLL_S)
+    return found
+
+
+class Servers(ABC):
+    """A system on the first three hosts of a network. The fourth is for the application."""
+
+    name: str
+    sentinel_port: int
+
+    def __init__(self, network: Network) -> None:
+        self._network = network
+        *self.hosts, self.application_host = network.hosts
+        self._processes: dict[Host, list[subprocess.Popen[bytes]]] = {}
+
+    @property
+    def sentinels(self) -> list[str]:
+        return [f"{host.address}:{self.sentinel_port}" for host in self.hosts]
+
+    @abstractmethod
+    def start(self) -> None:
+        """Starts the system without data, and waits until it can survive a fault."""
+
+    @abstractmethod
+    def leader(self) -> Host:
+        """Returns the leader or master, as soon as there is one."""
+
+    @abstractmethod
+    def in_use(self) -> Host:
+        """Returns the host that gets most of the application's commands."""
+
+    @contextlib.contextmanager
+    def killed(self, host: Host) -> Iterator[None]:
+        """Kills all processes of a host (SIGKILL), and starts them again afterwards."""
+        for process in self._processes.pop(host):
+            process.kill()
+            process.wait()
+        yield
+        self._restart(host)
+
+    @contextlib.contextmanager
+    def cut_off(self, host: Host) -> Iterator[None]:
+        """Drops all packets between a host and the other two. The application reaches all three."""
+        others = [other for other in self.hosts if other is not host]
+        self._network.cut(host, *others)
+        yield
+        self._network.mend(host, *others)
+
+    @abstractmethod
+    def _restart(self, host: Host) -> None: ...
+
+    def _ask(self, host: Host, *command: object, port: int = CLIENT_PORT) -> str:
+        """Returns the reply as text, which is empty if the server is down."""
+        client = (redis_program("redis-cli"), "-h", host.address, "-p", port)
+        return self.application_host.run(*client, *command).stdout.strip()
+
+    def _info(self, host: Host, section: str) -> dict[str, str]:
+        lines = self._ask(host, "INFO", section).splitlines()
+        return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+class QuorateServers(Servers):
+    """Three nodes with default settings."""
+
+    name = "Quorate"
+    sentinel_port = CLIENT_PORT
+
+    def start(self) -> None:
+        nodes = self._network.found(len(self.hosts))
+        self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
+
+    def leader(self) -> Host:
+        return wait_for(lambda: next(filter(self._leads, self.hosts), None), "a leader")
+
+    def in_use(self) -> Host:
+        before = {host: self._commands(host) for host in self.hosts}
+        time.sleep(_SAMPLE_S)
+        return max(self.hosts, key=lambda host: self._commands(host) - before[host])
+
+    def _restart(self, host: Host) -> None:
+        members = (f"--member={each.number}={each.peer},{each.client}" for each in self.hosts)
+        self._processes[host] = [host.serve(*members)]
+
+    def _leads(self, host: Host) -> bool:
+        status = self._ask(host, "QUORATE.STATUS")
+        return status.startswith("{") and json.loads(status)["role"] == "leader"
+
+    def _commands(self, host: Host) -> int:
+        return int(self._info(host, "stats").get("total_commands_processed", 0))
+
+
+class RedisServers(Servers):
+    """A master and two replicas, with a Sentinel beside each.
+
+    A former master is made a replica as soon as its fault ends. Sentinel would do that some ten
+    seconds later, and the next fault would then meet a system with only two servers.
+    """
+
+    name = "Redis"
+    sentinel_port = SENTINEL_PORT
+
+    def start(self) -> None:
+        master = self.hosts[0]
+        monitor = f"sentinel monitor mymaster {master.address} {CLIENT_PORT} 2\n"
+        for host in self.hosts:
+            common = f'bind {host.address}\nprotected-mode no\ndir "{host.directory}"\n'
+            redis = f"{common}port {CLIENT_PORT}\n{REDIS_SETTINGS}"
+            sentinel = f"{common}port {SENTINEL_PORT}\n{monitor}{SENTINEL_SETTINGS}"
+            (host.directory / "redis.conf").write_text(redis)
+            (host.directory / "sentinel.conf").write_text(sentinel)
+            self._processes[host] = [self._start_redis(host, master)]
+        # A Sentinel asks for the replicas at its start, and then only every ten seconds.
+        wait_for(lambda: self._ask(master, "INFO").count("state=online") == 2, "the replicas")
+        for host in self.hosts:
+            self._processes[host].append(self._start_sentinel(host))
+        wait_for(lambda: all(map(self._knows_all, self.hosts)), "the sentinels")
+
+    def leader(self) -> Host:
+        return wait_for(self._master, "a master")
+
+    def in_use(self) -> Host:
+        return self.leader()
+
+    @contextlib.contextmanager
+    def cut_off(self, host: Host) -> Iterator[None]:
+        with super().cut_off(host):
+            yield
+        master = self.leader()
+        if master is not host:  # these are the commands that Sentinel sends
+            self._ask(host, "REPLICAOF", master.address, CLIENT_PORT)
+            self._ask(host, "CLIENT", "KILL", "TYPE", "normal")
+            self._ask(host, "CLIENT", "KILL", "TYPE", "pubsub")
+
+    def _restart(self, host: Host) -> None:
+        self._processes[host] = [self._start_redis(host, self.leader()), self._start_sentinel(host)]
+
+    def _master(self) -> Host | None:
+        """Returns the master that two sentinels name."""
+        question = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+        named = [self._ask(host, *question, port=SENTINEL_PORT) for host in self.hosts]
+        agreed = (host for host in self.hosts if named.count(f"{host.address}\n{CLIENT_PORT}") > 1)
+        return next(agreed, None)
+
+    def _knows_all(self, host: Host) -> bool:
+        return "slaves=2,sentinels=3" in self._ask(host, "INFO", port=SENTINEL_PORT)
+
+    def _start_redis(self, host: Host, master: Host) -> subprocess.Popen[bytes]:
+        role = ("no", "one") if host is master else (master.address, CLIENT_PORT)
+        return self._start(host, host.directory / "redis.conf", "--replicaof", *role)
+
+    def _start_sentinel(self, host: Host) -> subprocess.Popen[bytes]:
+        return self._start(host, host.directory / "sentinel.conf", "--sentinel")
+
+    @staticmethod
+    def _start(host: Host, settings: Path, *options: object) -> subprocess.Popen[bytes]:
+        with settings.with_suffix(".log").open("ab") as log:
+            return host.start(
+                redis_program("redis-server"), settings, *options, stdout=log, stderr=log
+            )

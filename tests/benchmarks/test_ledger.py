@@ -1,0 +1,58 @@
+"""How the benchmark of jobs judges its ledger."""
+
+import pytest
+from benchmarks.harness.jobs.ledger import Ledger
+
+JOBS = range(10)
+
+
+@pytest.fixture
+def ledger_of(tmp_path):
+    def read(*lines):
+        """Each line is `EVENT JOB DETAIL`, and happens one second after the line before."""
+        ledger = Ledger(tmp_path / "ledger")
+        ledger.path.write_text("".join(f"{time} {line}\n" for time, line in enumerate(lines)))
+        ledger.read()
+        return ledger
+
+    return read
+
+
+def test_job_that_is_still_held_is_late_and_not_lost(ledger_of):
+    ledger = ledger_of("accepted 1 1", "accepted 2 1", "accepted 3 1", "ran 1 a", "held 2 active")
+    assert ledger.held(JOBS) == {"active": 1}
+    assert ledger.lost(JOBS, pops_plainly=False) == {"gone from the data": 1}
+
+
+def test_pop_in_flight_needs_a_kept_push_and_an_unanswered_pop_of_its_own(ledger_of):
+    ledger = ledger_of(
+        *(f"accepted {job} 1" for job in (1, 2, 3, 4)),
+        *(f"pushed {job} -" for job in (2, 3, 4)),
+        "received 2 -",
+        "unanswered -1 -",
+    )
+    assert ledger.lost(JOBS, pops_plainly=True) == {
+        "gone from the data": 1,
+        "dropped by its worker": 1,
+        "pop in flight": 1,
+        "unexplained": 1,
+    }
+
+
+@pytest.mark.parametrize(
+    ("lines", "cause"),
+    [
+        (["accepted 1 1", "ran 1 b"], "sent again"),
+        (["accepted 1 2", "ran 1 a"], "sent again"),
+        (["accepted 1 2", "redelivered 1 -", "ran 1 a"], "redelivered"),
+        (["accepted 1 1", "ran 1 a"], "pop rolled back"),
+    ],
+)
+def test_second_run_has_a_cause(ledger_of, lines, cause):
+    assert ledger_of("ran 1 a", *lines).repeated(JOBS) == {cause: 1}
+
+
+def test_wait_for_a_late_job_is_no_pause(ledger_of):
+    idle = ["unanswered -1 -"]
+    ledger = ledger_of("ran 1 a", *idle, "ran 2 a", "accepted 3 1", *idle * 5, "ran 3 a")
+    assert ledger.longest_pause_s(JOBS) == 2
