@@ -45,6 +45,12 @@ nav:
       - Scripts: develop/scripts.md
       - Locks: develop/locks.md
       - Embedding: develop/embedding.md
+      - Programs:
+          - Celery: develop/programs/celery.md
+          - RQ: develop/programs/rq.md
+          - Sidekiq: develop/programs/sidekiq.md
+          - BullMQ: develop/programs/bullmq.md
+          - Django: develop/programs/django.md
   - Operate:
       - Overview: operate/index.md
       - Deploy:
