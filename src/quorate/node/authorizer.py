@@ -196,6 +196,13 @@ class Authorizer:
 
     # ------------------------------------------------------------------ waiting for the users
 
+    def wait_for_read_index(self, connection: Connection, now: int, deadline: int) -> Wait:
+        """Returns a wait for a new read index. `has_present_users` shows when it is applied."""
+        auth = connection.auth
+        auth.forget_read_index()
+        auth.asked_for, auth.asked_at = connection.received, now
+        return self._user_reads.wait(connection, deadline)
+
     def _waits_briefly(self, connection: Connection, now: int) -> bool:
         return self._raft.leader is not None and self._waits(connection, BRIEF_WAIT_US, now)
 

@@ -132,6 +132,35 @@ def test_replies(cluster, client, call, reply):
     assert reply in str(answer) if isinstance(reply, str) else answer == reply
 
 
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_waitaof_counts_this_node_only_when_it_has_synced_the_write(cluster, is_leader):
+    """The other two nodes are a majority, and their reply may arrive before the entry."""
+    server = cluster.leader if is_leader else cluster.followers[0]
+    client = server.connect()
+    assert ask(cluster, client, "SET k 1") == b"OK"
+    server.writes_are_stalled = True
+    client.send("SET", "k", 2)
+    for timeout_ms in (20, 0):
+        client.send("WAITAOF", 1, 0, timeout_ms)
+    cluster.run(SECOND // 10)
+    assert client.take_replies() == [b"OK", [0, 1]]
+    server.writes_are_stalled = False
+    cluster.run(SECOND // 100)
+    assert client.take_replies() == [[1, 1]]
+
+
+def test_waitaof_waits_only_for_a_limited_time_and_not_in_a_transaction(cluster, client):
+    assert ask(cluster, client, "SET k 1") == b"OK"
+    cluster.followers[0].writes_are_stalled = True
+    for line in ("MULTI", "SET k 2", "WAITAOF 1 0 0"):
+        ask(cluster, client, line)
+    assert ask(cluster, client, "EXEC") == [b"OK", [0, 1]]
+    assert ask(cluster, client, "WAITAOF 0 1 0") == [0, 1]
+    client.send("WAITAOF", 1, 0, 0)
+    cluster.run(4 * SECOND)
+    assert client.take_replies() == [[0, 1]]
+
+
 def test_each_node_is_a_master_and_says_so(cluster):
     for server in cluster.up:
         client = server.connect()

@@ -4,11 +4,16 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
-from quorate.node.parsing.definition import NodeFamily
+from quorate.node.connections.state import SyncGoal
+from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.parsing.definition import CommandResult, NodeFamily
+from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer, matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
 SERVER = NodeFamily("server", "The node")
+
+_SYNC_POLL_US = 1000
 
 
 @SERVER.command("TIME", "loading stale fast", "The date, in seconds since 1970 and microseconds.")
@@ -27,16 +32,46 @@ def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
 @SERVER.command(
     "WAITAOF numlocal numreplicas timeout",
     "noscript @connection",
-    "On how many disks each write is synced: 1, and the number of further ones.",
+    "1 once this node has synced all acknowledged writes, else 0; and the answer of `WAIT`.",
+    Trait.SHOWN_IF_VALID,
 )
-def waitaof(context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: bytes) -> Reply:
-    """Needs no wait: a write is answered only when a majority has synced it."""
-    if parse_integer(numlocal) not in {0, 1}:
+def waitaof(
+    context: NodeContext, numlocal: bytes, numreplicas: bytes, timeout: bytes
+) -> CommandResult:
+    """A write is answered when a majority has synced it, which need not include this node."""
+    local = parse_integer(numlocal)
+    if local not in {0, 1}:
         raise CommandError("value is out of range, value must between 0 and 1")
     if not is_integer(numreplicas) or int(numreplicas) < 0:
         raise CommandError("value is out of range, must be positive")
-    parse_timeout_ms(timeout)
-    return [1, context.node.overview.majority - 1]
+    timeout_ms = parse_timeout_ms(timeout)
+    outcome = _await_local_sync(context, timeout_ms) if local and not context.is_queued else False
+    if isinstance(outcome, Wait):
+        return outcome
+    return [int(outcome), context.node.overview.majority - 1]
+
+
+def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
+    """Returns whether this node has synced the earlier writes, or the next wait for that.
+
+    A follower may get the reply to a write before its entry. So only a read index shows how much of
+    the log has to be synced.
+    """
+    connection, now, raft = context.connection, context.now, context.node.replica.raft
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    goal = context.state.sync_goal
+    if goal is None or goal.request_number != connection.request_number:
+        longest_us = context.node.limits.command_timeout_us
+        deadline = now + min(1000 * timeout_ms or longest_us, longest_us)
+        context.state.sync_goal = SyncGoal(connection.request_number, deadline)
+        return context.gateway.authorizer.wait_for_read_index(connection, now, deadline)
+    if goal.index is None and connection.has_present_users:
+        goal.index = raft.commit_index
+    is_synced = goal.index is not None and raft.durable_index >= goal.index
+    if is_synced or now >= goal.deadline:
+        return is_synced
+    return Wait(WaitReason.TURN, min(now + _SYNC_POLL_US, goal.deadline))
 
 
 @SERVER.command("SWAPDB index1 index2", "write fast", "Answers OK for 0 and 0; others are refused.")

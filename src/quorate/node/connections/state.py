@@ -40,6 +40,21 @@ class Login:
         self.is_wrong = False
 
 
+class SyncGoal:
+    """What a `WAITAOF` waits for.
+
+    Attributes:
+        request_number: identifies the call among the requests of its connection.
+        deadline: when it is answered at the latest.
+        index: the entry that this node has to sync; None until a read index has arrived.
+    """
+
+    def __init__(self, request_number: int, deadline: int) -> None:
+        self.request_number = request_number
+        self.deadline = deadline
+        self.index: int | None = None
+
+
 class ConnectionState:
     """The state of a connection, as it is at first and after `RESET`.
 
@@ -60,6 +75,7 @@ class ConnectionState:
         touches: whether its reads protect keys from eviction; see `CLIENT NO-TOUCH`.
         tracker: None unless `CLIENT TRACKING` is on.
         job: handles the current request, if that is long.
+        sync_goal: that of the last `WAITAOF` which has waited.
     """
 
     def __init__(self) -> None:
@@ -79,6 +95,7 @@ class ConnectionState:
         self.touches = True
         self.tracker: Tracker | None = None
         self.job: RequestJob | None = None
+        self.sync_goal: SyncGoal | None = None
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""
