@@ -152,6 +152,12 @@ def test_stream_needs_only_its_entries_and_may_repeat_a_field():
     assert read(b"".join(lines_of([record]))) == [record]
 
 
+def test_deleted_id_may_exceed_the_last_id():
+    """`RESTORE` and the import of RDB accept such a stream, so an export may contain it."""
+    history = {"last_id": "1-0", "entries_added": 2, "max_deleted_id": "2-0"}
+    assert json.loads([*lines_of(read(stream_line(history=history)))][1])["history"] == history
+
+
 def test_large_collection_has_several_lines_and_a_long_line_gives_parts():
     elements = [b"%d" % number for number in range(2 * PART_MEMBERS + 1)]
     parts = list(value_records(KeyRecord(database=0, key=b"k"), ListValue(elements)))
@@ -248,7 +254,10 @@ def test_line_written_by_hand(fields, expected):
         (stream_line({"id": "1-0", "a": 1}), '.value[0] has no field "a"'),
         (stream_line(consumers=[{"group": "g"}]), "the name of one of the .groups"),
         (
-            stream_line(history={"last_id": "1-0", "entries_added": 1, "max_deleted_id": "2-0"}),
+            stream_line(
+                {"id": "2-0", "fields": {"a": 1}},
+                history={"last_id": "1-0", "entries_added": 1, "max_deleted_id": "0-0"},
+            ),
             '.history.last_id is "1-0"',
         ),
         ('{"key": "k", "type": "set", "value": ["a", null]}', ".value[1] is missing or null"),

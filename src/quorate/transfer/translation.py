@@ -108,9 +108,19 @@ def split_at_fields(arguments: Words) -> tuple[Words, Words]:
 
 
 def _on_stream(words: Words) -> list[Words] | None:
+    match words:
+        case [b"XADD" | b"XTRIM", *_]:
+            return _with_exact_trimming(words)
+        case [b"XCLAIM", key, group, _, _, claimed, *_, b"1", b"FORCE", b"JUSTID", b"LASTID", last]:
+            # For the group's last id, this is a first delivery. Redis 7.2 does not send the new
+            # `entries-read`, and the old one would make the lag wrong for ever. `SETID` makes it
+            # unknown until the group has caught up, or a later release has sent it.
+            return [words, [b"XGROUP", b"SETID", key, group, last]] if claimed == last else [words]
+    return [words]
+
+
+def _with_exact_trimming(words: Words) -> list[Words] | None:
     """Redis makes `~` exact in what it sends, but leaves `LIMIT`, which replicas ignore."""
-    if words[0] not in {b"XADD", b"XTRIM"}:
-        return [words]
     kept, at = words[:2], 2
     while at < len(words) and words[at].isalpha():  # an id is not
         option = words[at].upper()

@@ -147,6 +147,22 @@ def test_write_during_the_comparison_takes_the_switch_back(source, target):
     assert target.contents() == source.contents()
 
 
+@pytest.mark.parametrize("reading", [b"STREAM", b"XPENDING"])
+def test_stream_may_disappear_while_it_is_compared(source, target, reading):
+    """Unlike the commands on other types, these fail for a key that has just expired."""
+    for line in ("XADD s * a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"):
+        source.must(*line.split())
+    with (
+        before_each(reading, source.port, lambda: source.must("DEL", "s")) as port,
+        Import(f"127.0.0.1:{port}", target.servers, "--compare") as running,
+    ):
+        running.await_caught_up()
+        running.press_enter()
+        running.lines.wait_for("writes still arrive")
+        running.switch()
+    assert target.contents() == {}
+
+
 def test_pause_holds_writers_back(source, target):
     source.must("SET", "k", 1)
     with Import(source.url, target.servers, *AT_ONCE, "--compare") as running:

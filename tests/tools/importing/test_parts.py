@@ -18,6 +18,9 @@ from quorate.transfer.replication import ChangeParser
 from quorate.transfer.translation import keys_of, translate
 from quorate.wire.resp_client import encode_command
 
+FIRST_DELIVERY = "XCLAIM s g c 0 5-0 TIME 9 RETRYCOUNT 1 FORCE JUSTID LASTID 5-0"
+CLAIM = "XCLAIM s g c 0 4-0 TIME 9 RETRYCOUNT 1 FORCE JUSTID LASTID 5-0"
+
 
 def words(text):
     return text.encode().split()
@@ -96,6 +99,8 @@ def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(comman
         ("XTRIM s MINID = 4-0 LIMIT 9", "XTRIM s MINID = 4-0"),
         ("XTRIM s MAXLEN ~ 4", ""),
         ("XTRIM s MAXLEN 4 ACKED", ""),
+        (FIRST_DELIVERY, f"{FIRST_DELIVERY}; XGROUP SETID s g 5-0"),
+        (CLAIM, CLAIM),
         ("MSETEX 2 a 1 b 2 NX PXAT 5", "SET a 1 PXAT 5; SET b 2 PXAT 5"),
         ("DELEX k IFEQ v", "DEL k"),
         ("HGETDEL h FIELDS 2 a b", "HDEL h a b"),

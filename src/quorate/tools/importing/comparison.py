@@ -27,6 +27,8 @@ REREADS = 3
 _EXPIRY_MARGIN_MS = 200
 _OLD_PRECISION_MS = 1000
 """Before release 7, Redis reports only the remaining time to live."""
+_ERRORS_OF_CHANGED_KEYS = ("WRONGTYPE", "NOGROUP", "ERR no such key")
+"""A stream has just expired, or a writer has changed a key, which the switch notices."""
 
 _Side = Source | Target
 _Reading = Generator[Words, Any, int]
@@ -62,8 +64,7 @@ def note_keys(target: Target, keys: KeySet, console: Console) -> None:
 def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
     replies = side.read(database, commands)
     for arguments, reply in zip(commands, replies, strict=True):
-        # WRONGTYPE shows that a writer has replaced the key; the switch notices that.
-        if isinstance(reply, Exception) and not str(reply).startswith("WRONGTYPE"):
+        if isinstance(reply, Exception) and not str(reply).startswith(_ERRORS_OF_CHANGED_KEYS):
             side_name = "source" if isinstance(side, Source) else "cluster"
             raise ImportFailedError(f"the {side_name} refuses {arguments[0].decode()}: {reply}")
     return replies

@@ -72,7 +72,7 @@ class StreamLines:
         )
         if self._has_history:
             raise LineError(".history comes too late: give it once, before the groups")
-        if item.last_id < max(self._top_id, item.max_deleted_id):
+        if item.last_id < self._top_id:
             raise wrong(".history.last_id", history["last_id"], "the greatest id of the stream")
         if item.entries_added < self._length:
             raise wrong(".history.entries_added", item.entries_added, f"at least {self._length}")
