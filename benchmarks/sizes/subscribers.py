@@ -40,6 +40,7 @@ class Audience(asyncio.Protocol):
         self.transports: list[asyncio.Transport] = []
         self._missing = 0
         self._complete = asyncio.Event()
+        self._was_disconnected = False
 
     async def connect(self, address: str, count: int) -> None:
         loop = asyncio.get_running_loop()
@@ -52,11 +53,18 @@ class Audience(asyncio.Protocol):
         if self._missing <= 0:
             self._complete.set()
 
+    def eof_received(self) -> None:
+        self._was_disconnected = True
+        self._complete.set()
+
     async def time_until_each_has(self, size: int) -> float:
         """Returns the milliseconds until each subscriber has received this many more bytes."""
         begun, self._missing = time.perf_counter(), size * len(self.transports)
-        self._complete.clear()
+        if not self._was_disconnected:
+            self._complete.clear()
         await asyncio.wait_for(self._complete.wait(), 60)
+        if self._was_disconnected:
+            raise ConnectionError("the node has disconnected a subscriber")
         return (time.perf_counter() - begun) * 1000
 
 

@@ -148,6 +148,20 @@ def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cl
     assert await_replies(cluster, reader) == [b"1"]
 
 
+def test_count_of_subscribers_waits_for_long_writes(cluster):
+    """It timed out like a client's write, and the node then closed all of its subscribers."""
+    leader = cluster.leader
+    staying, leaving = (sending(leader, encode("SUBSCRIBE", "news")) for _ in range(2))
+    await_replies(cluster, staying), await_replies(cluster, leaving)
+    write_for(cluster, leader, 6)
+    step_until(cluster, lambda: is_busy(leader))
+    leaving.close()
+    step_until(cluster, lambda: not is_busy(leader))
+    cluster.run(SECOND // 5)
+    assert not staying.is_closed
+    assert await_replies(cluster, sending(leader, encode("PUBLISH", "news", "x"))) == [1]
+
+
 def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
     follower = cluster.followers[0]
     write_for(cluster, cluster.leader, 6)

@@ -49,6 +49,8 @@ from quorate.wire.resp_reply import encode_reply
 
 MAX_JOINED_BYTES: Final = 64 * 1024
 """Writes of a connection that arrive together are submitted as one up to this size."""
+NO_CLIENT: Final = 0
+"""The id of the connection to which the node's own writes belong."""
 _TOO_MUCH_WORK: Final = TOO_MUCH_WORK.encode()
 
 
@@ -159,7 +161,7 @@ class PendingRequests:
         return self.add(self._no_client(), Write(command), size=0, now=now)
 
     def _no_client(self) -> Connection:
-        connection = Connection(0, self._limits, self._memory, Answers(), {})
+        connection = Connection(NO_CLIENT, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
         return connection
 

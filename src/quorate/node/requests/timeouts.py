@@ -2,15 +2,15 @@
 
 A request times out after `command_timeout_us` without an outcome. The timeout starts when the
 request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
-transit, and while long commands keep the node busy. On a busy node, a plain write gets only half a
-timeout more, because redis-py sends it a second time after 5 s of silence.
+transit, and while long commands keep the node busy. On a busy node, a client's plain write gets
+only half a timeout more, because redis-py sends it a second time after 5 s of silence.
 """
 
 from quorate.kv.query import Query
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.pending import PendingRequest, PendingRequests
+from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite
 from quorate.node.requests.session_requests import PendingOperation
 from quorate.protocol.replies import Reply
@@ -134,7 +134,7 @@ class Timeouts:
     def _makes_progress(self, slot: ReplySlot, request: PendingRequest, now: int) -> bool:
         """Whether a request waits for long commands, or for large data that is on its way."""
         is_busy, moved_at = self._pending.is_busy, self._replica.moved_at
-        if is_busy and slot.kind is not Write:
+        if is_busy and (slot.kind is not Write or slot.connection.id == NO_CLIENT):
             return True
         if not self.extends_deadlines:
             return False
