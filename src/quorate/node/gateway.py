@@ -6,6 +6,7 @@ if it needs other nodes, and its reply leaves through the `Responder`.
 """
 
 from collections import deque
+from functools import partial
 
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import WorkMeasured
@@ -40,7 +41,7 @@ from quorate.node.tracking.trackers import Trackers
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.raft.deadlines import earliest
-from quorate.replica.outcomes import Report
+from quorate.replica.outcomes import ReadReady, Report
 from quorate.replica.replica import Replica
 from quorate.slices import Slicer, SliceTimer
 
@@ -264,11 +265,22 @@ class Gateway:
     def take_reports(self, reports: list[Report], now: int) -> None:
         """Handles the reports of the replica, over several turns if replies are large."""
         if self.listeners.trackers.is_used:
-            self.listeners.trackers.send_collected()
+            reports = self._behind_invalidations(reports, now)
         self._reports.extend(reports)
         self._reported_at = now
         if not self._reporter.is_paused:
             self._reporter.run(self._take_queued_reports)
+
+    def _behind_invalidations(self, reports: list[Report], now: int) -> list[Report]:
+        """Sends invalidations, and defers reads while some remain. Returns the other reports."""
+        trackers = self.listeners.trackers
+        trackers.send_collected()
+        if not trackers.fan_out.has_work:
+            return reports
+        for report in reports:
+            if isinstance(report, ReadReady):
+                trackers.fan_out.defer(partial(self.take_report, report, now))
+        return [report for report in reports if not isinstance(report, ReadReady)]
 
     def _take_queued_reports(self) -> None:
         while self._reports:

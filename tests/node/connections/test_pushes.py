@@ -1,7 +1,7 @@
 """Pushes: their place among the replies, and their memory."""
 
 from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
-from quorate.node.connections.connection import Answers, Connection
+from quorate.node.connections.connection import MAX_OVERTAKEN_READS, Answers, Connection
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 
@@ -44,6 +44,17 @@ def test_push_overtakes_only_reads_that_are_not_confirmed():
     settle(confirmed, b"+old\r\n")
     settle(unconfirmed, b"+new\r\n")
     assert connection.take_output() == b"+old\r\n+push\r\n+new\r\n"
+
+
+def test_push_overtakes_only_the_end_of_a_long_pipeline():
+    """Each push searched its place through all of them."""
+    connection = connect(ClientMemory(LIMITS))
+    reads = [begin(connection, Read(EMPTY_QUERY)) for _ in range(MAX_OVERTAKEN_READS + 1)]
+    assert connection.last_awaited_slot is reads[0]
+    connection.push(b"+push\r\n")
+    for slot in reads:
+        settle(slot, b"+new\r\n")
+    assert connection.take_output() == b"+new\r\n+push\r\n" + b"+new\r\n" * MAX_OVERTAKEN_READS
 
 
 def test_push_does_not_wait_for_unread_requests():

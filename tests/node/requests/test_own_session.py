@@ -124,7 +124,7 @@ class World:
         parts = SimpleNamespace(
             replica=replica, limits=LIMITS, statistics=statistics, logins=logins, meter=Meter()
         )
-        parts.overview = SimpleNamespace(serving=ServingState(""))
+        parts.overview = SimpleNamespace(serving=ServingState(""), election_timeout_us=SECOND)
         self.gateway = Gateway(replica, own_session, parts, LIMITS)
         self.connections = [self.connect() for _ in range(3)]
 

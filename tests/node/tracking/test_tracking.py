@@ -5,6 +5,7 @@ from tests.node.cluster import SECOND, Cluster
 from tests.node.tracking.caller import Caller, invalidations
 
 from quorate.node.limits import NodeLimits
+from quorate.node.tracking.fan_out import PUSHES_AT_A_TIME
 from quorate.node.tracking.prefix_table import MAX_PREFIX_BYTES, MAX_PREFIXES_OF_CONNECTION
 from quorate.raft.messages import ForwardAnswer
 from quorate.replica.settings import SnapshotSettings
@@ -99,6 +100,16 @@ def test_ping_or_read_follows_the_invalidations_of_answered_writes(
     assert client.send(request_) == []
     cluster.release()
     assert client.send() == [*invalidations(key), b"PONG" if request_ == "PING" else 0]
+
+
+def test_ping_follows_invalidations_that_take_several_turns(cluster, writer):
+    client, keys = tracking(cluster), [b"%d" % number for number in range(3 * PUSHES_AT_A_TIME)]
+    client.send(("EXISTS", *keys))
+    cluster.holds = lambda packet: packet.to == client.server.id
+    writer.send(("MSET", *[word for key in keys for word in (key, 1)]))
+    client.send("PING")
+    cluster.release()
+    assert client.send() == [*invalidations(*keys), b"PONG"]
 
 
 def test_change_that_is_undone_invalidates_nothing(cluster, writer):

@@ -12,6 +12,7 @@ that are not replies reach the client through `Connection.push`.
 """
 
 from collections import deque
+from itertools import islice
 from typing import Final
 
 from quorate.kv.table.definition import Definition
@@ -39,6 +40,8 @@ KeptArguments = list[bytes] | tuple[bytes, ...]
 _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
 
+MAX_OVERTAKEN_READS: Final = 16
+"""Without a limit, each of many pushes would search through a whole pipeline for its place."""
 _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
 """Pushes count as replies once they leave their queue, so only this much leaves at a time."""
 
@@ -294,8 +297,8 @@ class Connection(ConnectionInput):
     @property
     def last_awaited_slot(self) -> ReplySlot | None:
         """The newest slot without a reply that a push would not overtake."""
-        for slot in reversed(self._slots):
-            if slot.reply is None and slot.kind is not Push and not slot.is_unconfirmed_read:
+        for slot in islice(reversed(self._slots), self._overtaken_reads(), None):
+            if slot.reply is None and slot.kind is not Push:
                 return slot
         return None
 
@@ -515,14 +518,20 @@ class Connection(ConnectionInput):
         self._memory.pushes.add(self.id, message)
         self._push_count += 1
         slots = self._slots
-        place = len(slots)
-        while place and slots[place - 1].is_unconfirmed_read:
-            place -= 1
+        place = len(slots) - self._overtaken_reads() if slots else 0
         if place and slots[place - 1].kind is Push:
             slots[place - 1].requests += 1
         else:
             slots.insert(place, ReplySlot(self, Push, 0, 0, 0))
             self._memory.pushes.schedule(self.id)
+
+    def _overtaken_reads(self) -> int:
+        """Returns how many of the newest slots a push would overtake."""
+        slots, count = self._slots, 0
+        most = min(len(slots), MAX_OVERTAKEN_READS)
+        while count < most and slots[-1 - count].is_unconfirmed_read:
+            count += 1
+        return count
 
     @property
     def push_bytes(self) -> int:

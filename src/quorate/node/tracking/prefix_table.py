@@ -19,7 +19,7 @@ ChangedKeys = dict[bytes, int]
 
 
 class PrefixTable:
-    """Trackers by prefix.
+    """The ids of trackers by prefix.
 
     Args:
         interest: has all keys while there is a prefix.
@@ -27,7 +27,7 @@ class PrefixTable:
 
     def __init__(self, interest: KeyInterest) -> None:
         self._interest = interest
-        self._trackers: dict[bytes, dict[int, Tracker]] = {}
+        self._trackers: dict[bytes, set[int]] = {}
         self._lengths: Counter[int] = Counter()
         self._count = 0
         self._changed: dict[bytes, ChangedKeys] = {}
@@ -58,17 +58,17 @@ class PrefixTable:
         tracker.prefixes.add(prefix)
         self._count += 1
         if prefix not in self._trackers:
-            self._trackers[prefix] = {}
+            self._trackers[prefix] = set()
             self._lengths[len(prefix)] += 1
             self._interest.add(None)
-        self._trackers[prefix][tracker.id] = tracker
+        self._trackers[prefix].add(tracker.id)
 
     def remove(self, tracker: Tracker) -> None:
         """Removes all prefixes of a tracker."""
         self._count -= len(tracker.prefixes)
         for prefix in tracker.prefixes:
             trackers = self._trackers[prefix]
-            del trackers[tracker.id]
+            trackers.remove(tracker.id)
             if not trackers:
                 del self._trackers[prefix]
                 self._changed.pop(prefix, None)
@@ -85,10 +85,10 @@ class PrefixTable:
                 keys = self._changed.setdefault(prefix, {})
                 keys[key] = writer if keys.get(key, writer) == writer else 0
 
-    def take_changes(self) -> list[tuple[ChangedKeys, Iterable[Tracker]]]:
+    def take_changes(self) -> list[tuple[ChangedKeys, list[int]]]:
         """Returns, for each prefix with changes since the last call, its keys and its trackers."""
         changed, self._changed = self._changed, {}
-        return [(keys, self._trackers[prefix].values()) for prefix, keys in changed.items()]
+        return [(keys, [*self._trackers[prefix]]) for prefix, keys in changed.items()]
 
 
 def _check_overlap(prefix: bytes, others: list[bytes], which: str) -> None:

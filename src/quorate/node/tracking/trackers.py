@@ -1,8 +1,8 @@
 """The trackers of one node: turns the machine's events about keys into invalidations."""
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from typing import Final
 
 from quorate.kv.data.event_stream import KeyInterest
@@ -10,10 +10,13 @@ from quorate.kv.data.events import AllKeysChanged, KeyChanged, KeysTracked
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.tracker import Tracker, TrackingOptions
 from quorate.node.connections.waiter import Waiter
+from quorate.node.tracking.fan_out import FanOut
 from quorate.node.tracking.invalidations import Invalidation, InvalidationSender
 from quorate.node.tracking.key_table import KeyTable
-from quorate.node.tracking.prefix_table import PrefixTable
+from quorate.node.tracking.prefix_table import ChangedKeys, PrefixTable
 
+KEYS_PER_MESSAGE: Final = 1_000
+"""In broadcast mode. A message is sorted and encoded without a pause."""
 _KEYS_PER_TURN: Final = 1_000
 """This many keys are evicted or freed in a turn, and one more for each key that is added."""
 _EVERYTHING: Final = Invalidation(None)
@@ -30,6 +33,7 @@ class Trackers:
     Attributes:
         keys: the keys that trackers have read.
         prefixes: the prefixes of trackers in broadcast mode.
+        fan_out: the invalidations that are not sent yet.
         is_used: if not, `advance` has nothing to do.
     """
 
@@ -42,6 +46,7 @@ class Trackers:
         self._connections = connections
         self._sender = InvalidationSender(connections)
         self._trackers: dict[int, Tracker] = {}
+        self.fan_out = FanOut(self._trackers, self._sender)
         self._ids = count(1)
         self._could_serve = False
         self._was_flushed = False
@@ -107,8 +112,11 @@ class Trackers:
         elif isinstance(event, KeysTracked):
             self._add_keys(event)
         else:
-            self.keys.clear()
-            self._was_flushed = True  # one message will do for all flushes of a turn
+            self._flush()
+
+    def _flush(self) -> None:
+        self.keys.clear()
+        self._was_flushed = True  # one message will do for all flushes of a turn
 
     def _add_keys(self, event: KeysTracked) -> None:
         if event.reader in self._trackers:
@@ -138,6 +146,7 @@ class Trackers:
             or self.keys.is_over_limit
             or self.prefixes.has_changes
             or self._was_flushed
+            or self.fan_out.has_work
             or self._sender.can_release
         )
 
@@ -151,6 +160,7 @@ class Trackers:
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
+        self.fan_out.advance()
         self.send_collected()
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
@@ -158,25 +168,29 @@ class Trackers:
         self.is_used = bool(self._trackers) or self.needs_turn or self._sender.is_holding
 
     def send_collected(self) -> None:
-        """Sends the invalidations that several changes share: those of prefixes and of flushes.
+        """Begins a round with the invalidations of prefixes and flushes, which changes share.
 
         Call it before reads are confirmed, so that their replies follow these invalidations too.
         """
-        self._broadcast()
+        if self.fan_out.is_in_round:
+            return
+        for changed, receivers in self.prefixes.take_changes():
+            items = iter(changed.items())
+            while part := dict(islice(items, KEYS_PER_MESSAGE)):
+                self._broadcast(part, receivers)
         if self._was_flushed:
             self._was_flushed = False
-            for tracker in self._trackers.values():
-                self.invalidate_all(tracker)
+            self.fan_out.add(_EVERYTHING, [*self._trackers])
+        self.fan_out.begin_round()
 
-    def _broadcast(self) -> None:
-        for changed, trackers in self.prefixes.take_changes():
-            keys, writers = sorted(changed), set(changed.values())
-            shared = Invalidation(keys)
-            for tracker in trackers:
-                if tracker.id not in writers:
-                    self._sender.send(tracker, shared)
-                elif foreign := [key for key in keys if changed[key] != tracker.id]:
-                    self._sender.send(tracker, Invalidation(foreign))
+    def _broadcast(self, changed: ChangedKeys, receivers: list[int]) -> None:
+        keys, writers = sorted(changed), set(changed.values())
+        if any(writers):
+            for writer in writers.intersection(receivers):
+                if foreign := [key for key in keys if changed[key] != writer]:
+                    self._invalidate(foreign, (writer,))
+            receivers = [each for each in receivers if each not in writers]
+        self._invalidate(keys, receivers)
 
     def _evict(self, most: int) -> None:
         """Invalidates the oldest keys while the table is over a limit."""
@@ -186,9 +200,8 @@ class Trackers:
             key = self.keys.next_victim()
             self._invalidate([key], self.keys.pop(key))
 
-    def _invalidate(self, keys: list[bytes], readers: Iterable[int]) -> None:
-        invalidation = Invalidation(keys)
-        for reader in readers:
-            tracker = self._trackers.get(reader)
-            if tracker is not None:
-                self._sender.send(tracker, invalidation)
+    def _invalidate(self, keys: list[bytes], receivers: Collection[int]) -> None:
+        self.fan_out.add(Invalidation(keys), receivers)
+        if self.fan_out.is_over_limit:
+            self.fan_out.clear()
+            self._flush()
