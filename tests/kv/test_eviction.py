@@ -3,15 +3,18 @@
 from zlib import crc32
 
 import pytest
+from tests.kv.key_events import subscribe
 from tests.kv.server import Server
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import KeyChanged, KeysRead
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import LEAST_PLACES
+from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.settings import EvictionPolicy
 from quorate.kv.data.subscriber_counts import CHANNEL
 from quorate.kv.eviction.evictor import SHRINK_STEPS, WRITE_STEPS
@@ -186,6 +189,34 @@ def test_eviction_is_a_change_of_the_key():
         NULL_ARRAY
     )
     assert KeyChanged(b"victim") in server.machine.take_events()
+
+
+def test_client_without_loop_learns_of_the_keys_that_made_room_for_its_write():
+    server, interest = cache("allkeys-lru", 0), KeyInterest()
+    brief = fill(server, "brief", 40, "PX", 1)
+    kept = fill(server, "kept", 5)
+    server.configure("maxmemory", 1)
+    interest.add(None)
+    server.machine.listen()
+    server.machine.report_keys(interest)
+    server.now_ms += 1
+    server.enter()  # frees only 20 keys
+    server.machine.query(Query(INTERNAL.commands[b"AUTHOR"], [b"AUTHOR", b"0", b"7"]))
+    server.write("DEL", "missing")
+    changed = [event for event in server.machine.take_events() if isinstance(event, KeyChanged)]
+    assert set(changed) == {KeyChanged(key.encode()) for key in brief + kept}
+
+
+@pytest.mark.parametrize("expiry", [(), ("PX", 1)])
+def test_matching_the_events_of_victims_is_part_of_the_bounded_work(expiry):
+    server = cache("allkeys-lru", 0)
+    fill(server, "k", 400, *expiry, value=b"v")
+    subscribe(server, "Exe", *[b"*%d" % number for number in range(100)])
+    server.configure("maxmemory", 1)
+    server.now_ms += 1
+    assert server.apply(Shrink()) == 1
+    assert server.machine.entry_steps > SHRINK_STEPS
+    assert figures(server).data_bytes > 200 * KEY_BYTES
 
 
 def test_eviction_is_a_key_space_event():

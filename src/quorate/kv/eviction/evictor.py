@@ -107,6 +107,9 @@ class Evictor:
         """Evicts towards a size. Returns False if nothing is left to evict."""
         self._fit_marks()
         victims = Victims(self._keyspace, self._context.random())
+        events = self._keyspace.events
+        writer, events.writer = events.writer, 0  # the write's own client does not know of these
         victims.evict(target_bytes, max_steps)
+        events.writer = writer
         self._count_steps(victims.steps)
         return not victims.is_exhausted

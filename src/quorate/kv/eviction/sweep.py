@@ -1,4 +1,4 @@
-"""Takes the keys that may be evicted from one database, round and round, behind its hand.
+"""Cycles through the keys of one database that may be evicted, from the position of its hand.
 
 `allkeys` policies go by the order of the hashes. `volatile` policies go by the order of the
 deadlines, so they never meet a key that has none. Both orders are equal on all nodes.

@@ -80,7 +80,7 @@ class Victims:
                 if not freed:
                     break
                 keyspace.counts.expired += freed
-                self.steps += _EVICT_STEPS * freed
+                self.steps += _EVICT_STEPS * freed + keyspace.notifier.take_steps()
                 pause_point()
 
     def _evict_one(self) -> None:
@@ -141,17 +141,14 @@ class Victims:
     def _remove(self, database: Database, key: bytes) -> None:
         keyspace, size = self._keyspace, database.size
         self._marks.clear(crc32(key))
-        events = keyspace.events
-        writer, events.writer = events.writer, 0  # the write's own client does not know of this
         existed = database.delete(key)  # a page may have been read before its key was evicted
-        events.writer = writer
         if existed:
             keyspace.counts.evicted += 1
             if keyspace.notifier.classes:
                 self.steps += _EVENT_STEPS
                 keyspace.notifier.notify(EventClass.EVICTED, b"evicted", key, database)
         freed_bytes = min(size - database.size, _FREED_AT_ONCE_BYTES)
-        self.steps += _EVICT_STEPS + freed_bytes // COPIED_PER_STEP
+        self.steps += _EVICT_STEPS + freed_bytes // COPIED_PER_STEP + keyspace.notifier.take_steps()
 
 
 def _next_position(sweep: Sweep) -> bytes:
