@@ -142,5 +142,12 @@ def test_new_options_of_set_need_their_level_and_the_right_to_read(level, text):
     assert text in server.apply(LoggedCommand(0, user, [b"SET", b"k", b"v", b"IFNE", b"x"])).text
 
 
+def test_user_that_lacks_only_channels_may_compare(server):
+    """Such a user has a check of its own, which `SET` calls for its right to read."""
+    server.apply(SetUser("", b"app", [b"on", b"~*", b"+@all"]))
+    user = server.machine.users.by_name[b"app"].id
+    assert server.apply(LoggedCommand(0, user, [b"SET", b"k", b"v", b"IFNE", b"x"])) == OK
+
+
 def test_earlier_level_finds_a_new_option_before_a_wrong_time():
     assert run(Server(6), "SET k v IFNE x EX soon") == "ERR syntax error"

@@ -13,7 +13,7 @@ from quorate.kv.data.settings import EvictionPolicy
 
 _LRU_RAISE: Final = 2
 _LRU_GREATEST: Final = 3
-"""Under `lru` one use nearly fills a mark, so the mark tells how long ago the last use was."""
+"""Under `lru` one use nearly fills a mark, so the mark shows how long ago the last use was."""
 _LFU_RAISE: Final = 1
 _LFU_GREATEST: Final = 15
 LEAST_PLACES: Final = 2**12

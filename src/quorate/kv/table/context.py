@@ -1,7 +1,7 @@
 """What a command gets beside its arguments: its database, the time, and its limits."""
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
@@ -62,7 +62,8 @@ class Context:
         steps: how much work the command, or its transaction, has done.
         marks_uses: whether commands raise the marks of their keys, which only entries may do.
         is_scripted: whether a script has called the command.
-        check_permission: for scripts, `User.check` of the sender; None if it may do everything.
+        check_permission: checks a further call by the sender, as `User.check` does; None if the
+            sender may do everything.
     """
 
     __slots__ = (
@@ -96,7 +97,7 @@ class Context:
         self._steps_to_pause = steps_per_pause
         self.marks_uses = False
         self.is_scripted = False
-        self.check_permission: Callable[..., None] | None = None
+        self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
         """Returns the collection in a key; a new, empty one if the key does not exist.

@@ -219,7 +219,8 @@ def _comparison_of(context: Context, key: bytes, options: Options) -> str:
     for comparison in COMPARISONS:
         if comparison in options:
             if comparison != "IFEQ" and context.check_permission is not None:
-                context.check_permission(STRINGS.commands[b"SET"], [b"SET", key, b"", b"GET"])
+                with_get = [b"SET", key, b"", b"GET"]
+                context.check_permission(STRINGS.commands[b"SET"], with_get, context.level)
             return comparison
     return ""
 
