@@ -28,6 +28,9 @@ _USUAL = {
         "radius width height": "1 200 30000",
         "operation": "AND OR NOT GET SET u8 0",
         "subcommand": "ENCODING USAGE",
+        "group consumer": "1 1 0",
+        "id": "> * 0 1 2 31 200",
+        "min-idle-time": "0 1 100",
         "": _NUMBERS,
     }.items()
     for name in names.split(" ")
@@ -55,12 +58,25 @@ def first_calls():
         yield f"SET text:{size} {size}".encode().split()
 
 
+def first_stream_calls():
+    """Yields calls that make streams with a group, which has read half of their entries."""
+    for size in (2, 32):
+        for call in (
+            *(f"XADD stream:{size} {number + 1} 1 1" for number in range(size)),
+            f"XGROUP CREATE stream:{size} 1 0",
+            f"XREADGROUP GROUP 1 1 COUNT {size // 2} STREAMS stream:{size} >",
+        ):
+            yield call.encode().split()
+
+
 def draw_call(choices, command, now_ms):
     """Returns the words of a call. Most are right; all have a number of words that nodes accept."""
     words = [command.name.upper().encode()]
     repeats = 1 + choices.below(3)
 
     def word_for(name):
+        if name in KEYS and command.group == "stream" and choices.below(8) < 7:
+            return b"stream:%d" % choices.pick((32, 2, 0))
         if name in KEYS or name == "argument":
             prefix = _PREFIXES.get(command.group)
             if prefix is None or choices.below(8) == 7:
