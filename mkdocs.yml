@@ -112,6 +112,8 @@ nav:
   - Internals:
       - Architecture: internals/architecture.md
       - Snapshots, comparison and archive: internals/background.md
+      - Blocking, messages and tracking: internals/waiting.md
+      - Streams, eviction and DUMP: internals/data.md
       - Adding a command: internals/adding-a-command.md
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md

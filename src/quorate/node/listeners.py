@@ -1,7 +1,7 @@
 """The clients that wait for what others write: blocked clients, subscribers and trackers.
 
-All three are local to a node, and live on the events of its machine. A node without such clients
-pays a few tests for each turn.
+All three are local to a node, and are driven by the events of its machine. A node without such
+clients pays a few tests for each turn.
 """
 
 from typing import Final
