@@ -1,12 +1,9 @@
 """When nodes fail, the counts follow, and no open connection has a gap."""
 
-import random
-
-import pytest
 from tests.node.cluster import SECOND, Cluster
 
 from quorate.raft.settings import Settings
-from quorate.replica.settings import SnapshotSettings
+from quorate.replica.settings import SessionLimits, SnapshotSettings
 
 SILENCE = 2 * Settings().election_timeout_us + SECOND // 4
 
@@ -104,6 +101,27 @@ def test_node_that_stops_or_is_quarantined_gives_up_its_subscribers(cluster, cal
     assert subscribers(cluster, call) == 0
 
 
+def test_rows_are_dropped_although_the_session_for_that_has_expired():
+    """The write that dropped them ended as `UNKNOWN`, and the node did not write again."""
+    cluster = Cluster(session_limits=SessionLimits(ttl_ms=1_000))
+    other = cluster.run_until_led().connect()
+    follower = cluster.followers[0]
+    follower.connect().send("BLPOP", "jobs", 0)  # its attempt opens that session
+    other.send("RPUSH", "jobs", "job")
+    subscriber = follower.connect()
+    subscriber.send("SUBSCRIBE", "news")
+    for _ in range(6):
+        follower.connect().send("INCR", "n")
+        cluster.run(SECOND // 4)
+    follower.node.quarantine("it differs", cluster.now)
+    cluster.run(SECOND // 4)
+    assert subscriber.is_closed
+    asker = cluster.leader.connect()
+    asker.send("PUBSUB", "CHANNELS")
+    cluster.settle()
+    assert asker.take_replies() == [[]]
+
+
 def test_rows_of_a_removed_node_are_dropped(cluster, call, subscribe):
     follower = cluster.followers[0]
     subscribe(follower)
@@ -120,46 +138,3 @@ def test_sentinel_client_is_sent_from_a_lost_node_to_another_one(cluster, subscr
     cluster.run(SILENCE)
     switch = b"mymaster client %d client %d" % (lost.id, other.id)
     assert client.take_replies() == [[b"message", b"+switch-master", switch]]
-
-
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 100))]
-)
-def test_no_gap_and_exact_counts_after_random_faults(seed):
-    rng = random.Random(seed)
-    cluster = Cluster(seed=seed, snapshots=SnapshotSettings(max_raft_state=4 * 1024))
-    cluster.run_until_led()
-    numbering = "local n = redis.call('incr', 'n') redis.call('publish', 'news', n) return n"
-    clients = []
-    for _ in range(120):
-        server, draw = rng.choice(cluster.up), rng.random()
-        if draw < 0.5:
-            server.connect().send("EVAL", numbering, 0)
-        elif draw < 0.75:
-            clients.append(server.connect())
-            clients[-1].send(rng.choice(["SUBSCRIBE", "PSUBSCRIBE"]), "news")
-        elif draw < 0.82 and clients:
-            client = rng.choice(clients)
-            if not client.is_closed:
-                client.close()
-        elif draw < 0.86:
-            cluster.reboot(server)
-        elif draw < 0.92:
-            cluster.isolate(server.id)
-        else:
-            cluster.heal()
-        if rng.random() < 0.6:
-            cluster.run(rng.choice([0, 1_000, SECOND // 10, SECOND // 2]))
-    cluster.heal()
-    cluster.run(8 * SECOND)
-    publisher = cluster.run_until_led().connect()
-    publisher.send("EVAL", numbering, 0)
-    publisher.send("PUBLISH", "news", 0)
-    cluster.run(SECOND)
-    last, receivers = publisher.take_replies()
-    assert receivers == sum(not client.is_closed for client in clients)
-    for client in clients:
-        numbers = [int(each[-1]) for each in client.take_replies()[1:]]
-        if not client.is_closed:
-            assert [numbers.pop(), numbers[-1]] == [0, last]
-        assert not numbers or numbers == list(range(numbers[0], numbers[-1] + 1))

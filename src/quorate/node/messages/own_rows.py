@@ -115,7 +115,6 @@ class OwnRows:
         self._can_submit = can_submit
         if self._has_timed_out:
             self._on_loss(now)
-            self.are_stale = True
         if self._may_begin_batch:
             self._begin(_Batch(self._take_changes()), now)
 
@@ -133,6 +132,7 @@ class OwnRows:
 
     def reset(self) -> None:
         """Forgets all subscriptions, and repeats the unconfirmed requests in new batches."""
+        self.are_stale |= self.has_batch  # its write may or may not take effect
         for batches in (self._in_log, self._in_queue):
             while batches:
                 requested = [each for each in batches.pop().changes if each.is_requested]
