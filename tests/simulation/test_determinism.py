@@ -30,7 +30,8 @@ def run_with_hash_seed(hash_seed, *arguments):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "options", [["churn"], ["upgrade"], ["users", "collections", "scripts", "redis_clients"]]
+    "options",
+    [["churn"], ["upgrade"], ["users", "collections", "scripts", "redis_clients"], ["queues"]],
 )
 def test_seed_determines_the_run(options):
     run = run_with_hash_seed("1", "7", *options)

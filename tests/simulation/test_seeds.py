@@ -90,6 +90,15 @@ def test_random_runs_with_scripts_pass(seeds):
         assert counts[f"scripts: {name}"] >= len(seeds), name
 
 
+@batches(range(11, 12), size=10, first=11, last=100)
+def test_random_runs_with_queues_pass(seeds):
+    options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}
+    counts = run_all(draw_options(seed, **options) for seed in seeds)
+    events = ("jobs popped", "pops abandoned", "messages received", "entries acknowledged")
+    for name in (*events, "jobs popped in sessions", "cached values checked"):
+        assert counts[f"queues: {name}"] >= len(seeds), name
+
+
 def run_with_everything(seed):
     features = {"upgrade": True, "users": True, "collections": True, "scripts": True}
     World(draw_options(seed, seconds=6, tempo=3, slices=False, **features)).run()

@@ -52,15 +52,17 @@ class Attempts:
         outcomes: those that the caller has not handled yet.
         held: the outcomes whose elements wait to be put back; read-only.
         lines: lines for the node's log, about elements that may be lost.
+        statistics: the node's counters.
     """
 
     def __init__(self, writes: NodeWrites, statistics: Statistics) -> None:
         self.outcomes: list[AttemptOutcome] = []
         self.held: list[AttemptOutcome] = []
         self.lines: list[str] = []
+        self.statistics = statistics
         self._writes = writes
-        self._statistics = statistics
         self._began_at: dict[int, int] = {}  # of the attempts in flight, by number
+        self._in_flight: dict[int, int] = {}  # how many writes each connection has, by its id
         self._last_number = 0
         self._held_until = 0  # the number of the last attempt that `held` waits for
 
@@ -69,21 +71,34 @@ class Attempts:
         """When the oldest attempt in flight began."""
         return next(iter(self._began_at.values()), None)
 
+    @property
+    def connections(self) -> set[int]:
+        """The ids of the connections for which an element could be lost with this process."""
+        unsent = [each.waiter.connection.id for each in self.outcomes + self.held]
+        return set(unsent).union(self._in_flight)
+
+    def _count_write(self, waiter: Waiter, change: int) -> None:
+        writes = self._in_flight.pop(waiter.connection.id, 0) + change
+        if writes:
+            self._in_flight[waiter.connection.id] = writes
+
     def submit(self, waiter: Waiter, turn: int, now: int, *, deadline_ms: int) -> None:
         """Makes an attempt for a waiter; see `Attempt` for the arguments."""
         waiter.turn, waiter.attempted_at = turn, now
         self._last_number += 1
         self._began_at[self._last_number] = now
-        self._statistics.attempts += 1
+        self.statistics.attempts += 1
         user = waiter.connection.state.user
         attempt = Attempt(turn, waiter.database, user, waiter.arguments, deadline_ms)
         on_reply = partial(self._answered, waiter, turn, self._last_number)
+        self._count_write(waiter, 1)
         self._writes.add(encode_request(attempt), on_reply, now)
 
     def _answered(self, waiter: Waiter, turn: int, number: int, reply: Reply, _now: int) -> None:
         is_empty = reply is None or isinstance(reply, NullArray)
         encoded = b"" if is_empty else encode_reply(reply, waiter.connection.state.protocol)
         del self._began_at[number]  # only now, since the encoding may pause
+        self._count_write(waiter, -1)
         self.outcomes.append(AttemptOutcome(waiter, turn, number, reply, encoded))
 
     # ------------------------------------------------------------------ putting back
@@ -107,16 +122,18 @@ class Attempts:
         for outcome in sorted(held, key=lambda each: each.number, reverse=True):
             for write in _put_backs(outcome.waiter, outcome.reply):
                 on_reply = partial(self._put_back, outcome.waiter, write.key, len(write.elements))
+                self._count_write(outcome.waiter, 1)
                 self._writes.add(encode_request(write), on_reply, now)
 
     def _put_back(self, waiter: Waiter, key: bytes, elements: int, reply: Reply, _now: int) -> None:
+        self._count_write(waiter, -1)
         if isinstance(reply, ErrorReply):
             self._report_loss(waiter, key, reply)
         else:
-            self._statistics.put_back_elements += elements
+            self.statistics.put_back_elements += elements
 
     def _report_loss(self, waiter: Waiter, key: bytes, error: ErrorReply) -> None:
-        self._statistics.failed_put_backs += 1
+        self.statistics.failed_put_backs += 1
         self.lines.append(
             f"what {waiter.command.name.upper()} took from '{printable(key)}' for the closed "
             f"connection of {describe_client(waiter.connection)} may be lost: {error}"

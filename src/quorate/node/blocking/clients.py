@@ -59,6 +59,7 @@ class BlockedClients:
     Attributes:
         queues: the idle waiters. The gateway reports changed keys to it.
         turns: decides which elements this node may take. The gateway reports attempts to it.
+        attempts: the writes for waiters; read-only.
     """
 
     def __init__(
@@ -82,7 +83,7 @@ class BlockedClients:
         self._waits = waits
         self._pending = pending
         self._probes = Probes(replica)
-        self._attempts = Attempts(pending.node_writes, statistics)
+        self.attempts = Attempts(pending.node_writes, statistics)
         self._waiters: dict[int, Waiter] = {}  # by connection id
         self._bytes = 0
         self._arrivals = count()
@@ -103,7 +104,7 @@ class BlockedClients:
     @property
     def waiting_since(self) -> int | None:
         """When the oldest attempt in flight began."""
-        return self._attempts.waiting_since
+        return self.attempts.waiting_since
 
     @property
     def _can_serve(self) -> bool:
@@ -208,21 +209,21 @@ class BlockedClients:
     @property
     def is_active(self) -> bool:
         """Whether `advance` may have something to do."""
-        return bool(self._waiters or self._attempts.outcomes or self._attempts.lines)
+        return bool(self._waiters or self.attempts.outcomes or self.attempts.lines)
 
     @property
     def _may_probe(self) -> bool:
-        return not self._replica.jobs.is_busy and not self._attempts.held
+        return not self._replica.jobs.is_busy and not self.attempts.held
 
     def deadline(self, now: int) -> int | None:
         """Returns when to call `advance`, while `is_active`."""
-        if self._attempts.outcomes or self._attempts.lines:
+        if self.attempts.outcomes or self.attempts.lines:
             return now
         return now if self.queues.changed and self._may_probe else self.turns.deadline()
 
     def advance(self, ready: GatewayReady, now: int) -> None:
         """Handles the outcomes of attempts, and serves the queues of changed keys."""
-        attempts = self._attempts
+        attempts = self.attempts
         outcomes, attempts.outcomes = attempts.outcomes, []
         for outcome in outcomes:
             self._take_outcome(outcome, now)
@@ -276,7 +277,7 @@ class BlockedClients:
         """Submits an attempt that expires when its client may get `UNKNOWN`."""
         date_ms = self._replica.state.stored_date_at(self._replica.raft.time_ms(now))
         timeout_ms = self._parser.limits.command_timeout_us // 1000
-        self._attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
+        self.attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
         if waiter.connection.wait is None:
             self._wait(waiter)
 
@@ -295,7 +296,7 @@ class BlockedClients:
         if outcome.reply is OUTCOME_UNKNOWN:  # the node may never apply it
             self.turns.release(outcome.turn)
         if waiter.turn != outcome.turn:
-            self._attempts.discard(outcome)
+            self.attempts.discard(outcome)
         elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
             waiter.turn = 0
             self._stop_waiting(waiter.connection, now)

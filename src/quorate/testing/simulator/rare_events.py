@@ -11,9 +11,19 @@ from functools import wraps
 from typing import Any, NamedTuple
 
 from quorate.client.core.clerk.writes import Writes
+from quorate.client.core.pipelines.sender import Sender
 from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
+from quorate.kv.eviction.evictor import Evictor
+from quorate.kv.eviction.victims import Victims
+from quorate.node.blocking.attempts import Attempts
+from quorate.node.blocking.clients import BlockedClients
+from quorate.node.blocking.turns import Turns
+from quorate.node.messages.absent_nodes import AbsentNodes
+from quorate.node.messages.broker import Broker
+from quorate.node.messages.own_rows import OwnRows
 from quorate.node.requests.own_session import OwnSession
+from quorate.node.tracking.trackers import Trackers
 from quorate.raft import core
 from quorate.raft.configuration import ChangeRefusal
 from quorate.raft.core import Raft
@@ -254,6 +264,35 @@ RARE_EVENTS = (
     RareEvent("a Clerk's fence is lost", Writes, "fence_lost"),
     RareEvent("a Clerk fences a write that timed out", Writes, "fenced"),
     RareEvent("a Clerk's request for a session is lost", Writes, "opening_lost"),
+    # Queues, messages and caches
+    RareEvent("an attempt finds nothing", Turns, "note", lambda _turns, attempt: attempt.was_empty),
+    RareEvent("a node loses an element to another node", Turns, "_note_loss"),
+    RareEvent("an attempt outlasts its client's wait", Attempts, "discard"),
+    RareEvent("a node puts an element back", Attempts, "_put_back"),
+    RareEvent("a node reports an element that may be lost", Attempts, "_report_loss"),
+    RareEvent("a client puts an element back", Sender, "undo"),
+    RareEvent(
+        "a snapshot replaces the state under waiters",
+        BlockedClients,
+        "machine_replaced",
+        lambda blocked: blocked.is_active,
+    ),
+    RareEvent("a node closes a waiter", BlockedClients, "_close_soon"),
+    RareEvent("a node closes a subscriber", Broker, "_close"),
+    RareEvent(
+        "a snapshot replaces the state under subscribers",
+        Broker,
+        "machine_replaced",
+        lambda broker, _now: broker.is_listening,
+    ),
+    RareEvent("a leader drops an absent node's subscribers", AbsentNodes, "_answered"),
+    RareEvent(
+        "a change of subscriptions is repeated", OwnRows, "reset", lambda rows: rows.has_batch
+    ),
+    RareEvent("a node closes its trackers", Trackers, "finish_all", len),
+    RareEvent("a key is evicted", Victims, "_remove"),
+    RareEvent("the data shrinks without a write", Evictor, "shrink"),
+    RareEvent("reads are marked for eviction", Evictor, "mark_reads"),
     # Disks
     RareEvent(
         "a torn tail is cut off", wal, "_make_durable", lambda _disk, log: log.torn_at is not None

@@ -20,6 +20,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         users: users, their passwords and their rules change while their clients work.
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         scripts: clients run Lua scripts and functions, some of which reach a limit.
+        queues: clients block, subscribe, consume streams and cache; keys may be evicted.
         redis_clients: two connections of `quorate.Redis` send pipelines and transactions.
         slices: commands pause at drawn places, and servers execute them at different speeds.
         foundings: how many foundings of other clusters follow the run (`foundings`).
@@ -36,6 +37,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     users: bool = False
     collections: bool = False
     scripts: bool = False
+    queues: bool = False
     redis_clients: bool = False
     slices: bool = False
     foundings: int = 0
@@ -59,6 +61,11 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         return 45_000 * (self.tempo - 1) + 1_000_000 * self.upgrade
 
     @property
+    def may_fill_memory(self) -> bool:
+        """Whether `maxmemory` may be reached: the clients of upgrades and users expect no `OOM`."""
+        return not (self.upgrade or self.users)
+
+    @property
     def outage_us(self) -> int:
         """How long no server can lead, once in the run. This time is added to `seconds`."""
         if not self.upgrade:
@@ -74,6 +81,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--users"] * self.users
         words += ["--collections"] * self.collections
         words += ["--scripts"] * self.scripts
+        words += ["--queues"] * self.queues
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words += [f"--foundings {self.foundings}"] * (self.foundings > 0)
@@ -97,6 +105,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
     users: bool = False,
     collections: bool = False,
     scripts: bool = False,
+    queues: bool = False,
     redis_clients: bool = False,
     slices: bool | None = None,
     foundings: int = 0,
@@ -114,6 +123,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
         users=users,
         collections=collections,
         scripts=scripts,
+        queues=queues,
         redis_clients=redis_clients,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
         foundings=foundings,

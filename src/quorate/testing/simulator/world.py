@@ -145,6 +145,9 @@ class World:
         self._wait_until_healthy(self._describe_problem)
         if self._operator is not None:
             self._check_quiet()
+        if self._mix.queues is not None:
+            for describe in self._mix.queues.wind_down(self._members()):
+                self._wait_until_healthy(partial(self._describe_problem_or, describe))
         self._check_final_state()
         return self._report()
 
@@ -253,6 +256,8 @@ class World:
     def _after_event(self) -> None:
         if self._recorder is not None:
             self._recorder.after_event()
+        if self._mix.queues is not None:
+            self._mix.queues.after_event()
         if self._invariants.check():
             if self._upgrade is not None:
                 self._unix_time.after_event()
@@ -309,6 +314,9 @@ class World:
         if self._upgrade is not None and not self._upgrade.is_complete:
             return "the level of the cluster is not raised, or its date is not corrected"
         return describe_lag(members, self._cluster.settings.node.snapshots.max_raft_state)
+
+    def _describe_problem_or(self, describe: Callable[[], str]) -> str:
+        return self._describe_problem() or describe()
 
     def _members(self) -> list[SimulatedServer]:
         members = self._invariants.configurations.latest.members

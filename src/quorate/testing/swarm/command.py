@@ -43,6 +43,7 @@ _MAX_SHRUNK = 3
 @click.option("--users", is_flag=True, help="Users change while their clients work.")
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
+@click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,
@@ -89,6 +90,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     users: bool,
     collections: bool,
     scripts: bool,
+    queues: bool,
     redis_clients: bool,
     slices: bool | None,
     foundings: int,
@@ -112,6 +114,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             users=users,
             collections=collections,
             scripts=scripts,
+            queues=queues,
             redis_clients=redis_clients,
             slices=slices,
             foundings=foundings,

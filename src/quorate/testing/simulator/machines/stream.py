@@ -45,12 +45,14 @@ class ClientStream:
 
     Attributes:
         arrived_bytes: how many of the client's bytes have reached the server.
+        tap: gets the bytes that the server sends, also those that will never arrive.
     """
 
     def __init__(
         self, scheduler: Scheduler, network: Network, server: StreamServer, client: StreamClient
     ) -> None:
         self.arrived_bytes = 0
+        self.tap: Callable[[bytes], None] | None = None
         self._scheduler = scheduler
         self._network = network
         self._server = server
@@ -66,6 +68,8 @@ class ClientStream:
                 self._arrive(to_server=True, action=partial(self._at_server, piece))
 
     def send_to_client(self, data: bytes) -> None:
+        if self.tap is not None:
+            self.tap(data)
         if not self._is_over:
             for piece in self._network.split(data):
                 self._arrive(to_server=False, action=partial(self._at_client, piece))

@@ -72,8 +72,7 @@ class CollectionScripts:
         self._scheduler = scheduler
         self._rng = rng
         self._has_upgrade = options.upgrade
-        may_fill_memory = not (options.upgrade or options.users)  # their clients expect no `OOM`
-        self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * may_fill_memory)
+        self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * options.may_fill_memory)
         self._keys: dict[str, _SharedKey] = {}
         self._next_member = 0
 

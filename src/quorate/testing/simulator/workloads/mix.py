@@ -38,6 +38,8 @@ from quorate.testing.simulator.workloads.clients import (
 from quorate.testing.simulator.workloads.collection_scripts import CollectionScripts
 from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringClient
 from quorate.testing.simulator.workloads.lua_clients import MEMORY_IN_KEYS, LuaClients
+from quorate.testing.simulator.workloads.queues.calls import QueueRun
+from quorate.testing.simulator.workloads.queues.mix import QueueMix
 from quorate.testing.simulator.workloads.redis_client import SimulatedRedisClient
 from quorate.testing.simulator.workloads.scripted_client import Script, ScriptedClient
 from quorate.testing.simulator.workloads.transaction_client import (
@@ -74,6 +76,7 @@ class ClientMix:
         clients: all clients by name; none is started yet.
         history: the appends and reads of all clients.
         dial: connects a client, with a login if the run has users.
+        queues: the clients that block, subscribe and consume, if the run has them.
     """
 
     def __init__(
@@ -96,6 +99,7 @@ class ClientMix:
         self._collections = self._build_collections()
         self._lua = self._build_lua()
         self._redis = self._build_redis_clients()
+        self.queues = self._build_queues()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
 
@@ -206,6 +210,13 @@ class ClientMix:
             clients.append(client)
         return clients
 
+    def _build_queues(self) -> QueueMix | None:
+        if not self._options.queues:
+            return None
+        queues = QueueMix(QueueRun(self._cluster, self.dial, self._options))
+        self.clients.update(queues.clients)
+        return queues
+
     def _add_scripts(
         self, scripts: dict[str, Callable[[str], Script]], dial: Dial, rng: random.Random
     ) -> None:
@@ -268,6 +279,8 @@ class ClientMix:
             keys += self._collections.memory_in_keys
         if self._lua is not None:
             keys += MEMORY_IN_KEYS
+        if self.queues is not None:
+            keys += self.queues.memory_in_keys
         return keys
 
     def check_scripts(self, node: Node) -> None:
@@ -279,6 +292,8 @@ class ClientMix:
             self._collections.check(node.state.query)
         if self._lua is not None:
             self._lua.check(node.state.query)
+        if self.queues is not None:
+            self.queues.check(node)
 
     def check_histories(self, node: Node) -> None:
         """Checks transactions, appends and reads against each other and a node's final state."""
@@ -308,6 +323,8 @@ class ClientMix:
             happened.update({f"collections: {name}": count for name, count in counts.items()})
         if self._lua is not None:
             happened.update({f"scripts: {name}": n for name, n in self._lua.counts.items()})
+        if self.queues is not None:
+            happened.update({f"queues: {name}": n for name, n in self.queues.counts.items()})
         for client in self._redis:
             happened.update({f"redis: {name}": n for name, n in client.counts.items()})
         return happened
@@ -323,6 +340,7 @@ def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
         r"(clerk|collections|lua|plain|reader|redis|transactions|visitor)-\d"
+        r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         "|administrator|large-values|expiring|maxmemory"
     )
     return re.fullmatch(names, name) is not None

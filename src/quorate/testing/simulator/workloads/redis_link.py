@@ -8,12 +8,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, Step, StepResult, Words
+from quorate.client.core.pipelines.steps import (
+    Exchange,
+    Listen,
+    OpenLink,
+    Pause,
+    Step,
+    StepResult,
+    Words,
+)
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.testing.simulator.workloads.late_requests import deliver_late, draw_delay_us
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 _MISHAPS = (0.0, 0.03, 0.15)
 """The share of exchanges that lose their replies, and the share that arrive late."""
@@ -28,12 +36,13 @@ class RedisLink:
     Attributes:
         mishaps: the probability of a lost reply, and of a late request.
         late: how many requests have yet to arrive.
+        timeout_us: how long it waits for a connection or a reply.
     """
 
     def __init__(self, *, dial: Dial, scheduler: Scheduler, rng: random.Random) -> None:
         self.mishaps = rng.choice(_MISHAPS)
         self.late = 0
-        self._timeout_us = rng.choice(_TIMEOUTS_US)
+        self.timeout_us = rng.choice(_TIMEOUTS_US)
         self._dial = dial
         self._scheduler = scheduler
         self._rng = rng
@@ -47,7 +56,7 @@ class RedisLink:
         """Whether it has a link, which the server may have ended."""
         return self._socket is not None
 
-    def carry_out(self, step: Step, done: Done) -> None:
+    def carry_out(self, step: Step | Listen, done: Done) -> None:
         """Begins a step; `done` is called later, unless `drop` comes first."""
         if isinstance(step, OpenLink):
             self.drop()
@@ -57,9 +66,11 @@ class RedisLink:
                 self._end_after(duration_us, None)
             case OpenLink(address):
                 self._socket = _Socket(self, address, self._dial)
-                self._end_after(self._timeout_us, "no connection")
+                self._end_after(self.timeout_us, "no connection")
             case Exchange(commands):
                 self._exchange(commands)
+            case Listen(commands, timeout_us):
+                self._listen(commands, timeout_us)
 
     def drop(self) -> None:
         """Closes the link, and abandons the present step."""
@@ -89,8 +100,18 @@ class RedisLink:
             )
             socket.stream.close()
         else:
-            socket.stream.send_to_server(b"".join([encode_command(*words) for words in commands]))
-        self._end_after(self._timeout_us, "no reply")
+            socket.stream.send_to_server(encode_commands(commands))
+        self._end_after(self.timeout_us, "no reply")
+
+    def _listen(self, commands: list[Words], timeout_us: int) -> None:
+        socket = self._socket
+        if socket is None or socket.is_lost:
+            self._end_after(1, "the node has ended the connection")
+            return
+        self._awaited = 1
+        if commands:
+            socket.stream.send_to_server(encode_commands(commands))
+        self._end_after(timeout_us, None)
 
     def _count_arrival(self, _replies: list[ReceivedReply]) -> None:
         self.late -= 1
@@ -123,7 +144,7 @@ class RedisLink:
             self._end(self._result, "the reply was lost")
             return
         self._result.replies += map(_with_exceptions, replies)
-        if len(self._result.replies) == self._awaited:
+        if 0 < self._awaited <= len(self._result.replies):
             self._end(self._result, None)
 
     def lost(self, socket: "_Socket") -> None:

@@ -1,0 +1,145 @@
+"""Caches on both sides: clients that track the keys that they read, and keys that are evicted."""
+
+from collections import deque
+from functools import partial
+from typing import NamedTuple
+
+from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.workloads.queues.calls import RECONNECTS, DrawnCall, QueueRun
+from quorate.testing.simulator.workloads.queues.listener import ListeningClient
+from quorate.testing.simulator.workloads.scripted_client import Script
+from quorate.wire.resp_client import PushReply, ReceivedReply
+
+CACHED_KEYS = 60
+"""How many keys there are for eviction."""
+
+_COUNTERS = ("counter-1", "counter-2", "counter-3")
+_READS = ("GET {}", "GET {}", "QUORATE.EXEC 0 2 GET {}", "QUORATE.EXEC 0 2 GET {} 2 INCR reads")
+_MODES = ("", "", "BCAST PREFIX counter-")
+_POLICIES = ("volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl")
+_ROOM_BYTES = (-3_000, 2_000, 10_000, 10_000)
+"""How far a new limit lies above the present size of the data."""
+_VALUE_BYTES = 1_000
+_CACHE_PAUSE_US = 60_000
+
+
+class Counters:
+    """The keys that clients track. They only grow.
+
+    Attributes:
+        known: the highest value that a reply has shown, by key.
+    """
+
+    def __init__(self, run: QueueRun) -> None:
+        self.known = dict.fromkeys(_COUNTERS, 0)
+        self._run = run
+
+    def draw_increment(self) -> DrawnCall:
+        key = self._run.rng.choice(_COUNTERS)
+        return DrawnCall(f"INCR {key}", partial(self._end_increment, key))
+
+    def _end_increment(self, key: str, reply: object) -> None:
+        if not self._run.has_failed(reply):
+            assert isinstance(reply, int), reply
+            self.known[key] = max(self.known[key], reply)
+
+
+class _TrackedRead(NamedTuple):
+    """A command of a tracking client.
+
+    Attributes:
+        known: `Counters.known` when it was sent.
+        applied: the values that the node was known to have applied by then.
+    """
+
+    key: str
+    known: dict[str, int]
+    applied: dict[str, int]
+
+
+class TrackingClient(ListeningClient):
+    """Caches each counter that it reads, until that is invalidated.
+
+    Two reads, one after the other, are a barrier. The first shows that the node has applied all
+    writes that had ended before it. Their invalidations precede the reply to the second.
+    """
+
+    def __init__(self, run: QueueRun, counters: Counters) -> None:
+        super().__init__(run, run.cluster.addresses)
+        self._counters = counters
+        self._cache: dict[str, int] = {}
+        self._applied = dict(counters.known)
+        self._unanswered: deque[_TrackedRead | None] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._unanswered
+
+    def connected(self) -> None:
+        self._unanswered += [None, None]
+        self._send("HELLO 3", f"CLIENT TRACKING ON {self._run.rng.choice(_MODES)}")
+
+    def _read(self) -> None:
+        rng = self._run.rng
+        if rng.random() < RECONNECTS / 2:
+            self.break_connection()
+            return
+        for key in rng.choices(_COUNTERS, k=rng.choice((1, 1, 3))):
+            self._unanswered.append(_TrackedRead(key, dict(self._counters.known), self._applied))
+            self._send(rng.choice(_READS).format(key))
+
+    def _receive(self, reply: ReceivedReply) -> None:
+        if isinstance(reply, PushReply):
+            self._invalidate(reply[1])
+            return
+        read = self._unanswered.popleft()
+        if self._run.has_failed(reply):
+            if read is None:
+                self.break_connection()
+                return
+        elif read is not None:
+            self._store(read, reply[0] if isinstance(reply, list) else reply)
+        if not self._unanswered:
+            self._later(self._read)
+
+    def _invalidate(self, keys: ReceivedReply) -> None:
+        self._run.counts["invalidations"] += 1
+        if isinstance(keys, list):
+            self._cache = {key: n for key, n in self._cache.items() if key.encode() not in keys}
+        else:
+            self._cache.clear()
+
+    def _store(self, read: _TrackedRead, value: ReceivedReply) -> None:
+        assert value is None or isinstance(value, bytes), value
+        self._cache[read.key] = int(value or 0)
+        self._applied = read.known
+        for key, cached in self._cache.items():
+            least = (read.known if key == read.key else read.applied)[key]
+            if cached < least:
+                raise HistoryError(f"a cache is stale: it has {cached} for {key}, not {least}")
+        self._run.counts["cached values checked"] += len(self._cache) - 1
+
+    def _forget_connection(self) -> None:
+        self._cache.clear()
+        self._unanswered.clear()
+
+
+def fill_cache(run: QueueRun, address: str) -> Script:
+    """Sets a limit near the size of the data, and writes and reads keys with a time to live.
+
+    The policies evict only such keys, so the checks of other clients notice a wrong victim.
+    """
+    rng, node = run.rng, run.cluster.server_at(address).node
+    if node is None:
+        return
+    limit = max(_VALUE_BYTES, node.overview.figures.data_bytes + rng.choice(_ROOM_BYTES))
+    lines = [f"CONFIG SET maxmemory {limit} maxmemory-policy {rng.choice(_POLICIES)}"]
+    while rng.random() > RECONNECTS:
+        written, wanted = (f"cached-{rng.randrange(CACHED_KEYS)}" for _ in range(2))
+        lines += [f"SET {written} {written:x<{_VALUE_BYTES}} EX {rng.randint(100, 999)}"]
+        *replies, value = yield [*lines, f"GET {wanted}"]
+        run.counts["OOM"] += sum(run.has_failed(each) and "OOM" in str(each) for each in replies)
+        if not run.has_failed(value) and value not in {None, f"{wanted:x<{_VALUE_BYTES}}".encode()}:
+            raise HistoryError(f"{wanted} has the value {value!r}")
+        lines = []
+        yield _CACHE_PAUSE_US

@@ -1,0 +1,235 @@
+"""Queues of jobs, and the plain clients that wait for them and often leave before the reply.
+
+A client cannot tell whether a missing job is its fault or the node's. So the simulator looks at the
+node's end of the connection: at the replies that the node writes, and at whether it had a write
+in flight for this connection when its process ended. A loss that the node reports is explained too.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from quorate.kv.query import Query, read
+from quorate.protocol.replies import Reply, Shaped
+from quorate.testing.simulator.checks.job_history import JobHistory, RecordedPop
+from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.stream import ClientStream
+from quorate.testing.simulator.workloads.queues.calls import (
+    PAUSE_US,
+    RECONNECTS,
+    DrawnCall,
+    QueueRun,
+    error_code,
+)
+from quorate.testing.simulator.workloads.queues.listener import ListeningClient
+from quorate.wire.resp_client import ReceivedReply, ReplyParser
+
+_TIMEOUTS_S = ("0", "0", "0.001", "0.03", "0.3")
+_LEAVES = (0.0, 0.2, 0.5)
+"""The share of calls during which a worker closes its connection; each worker draws one."""
+_LEAVES_WITHIN_US = (2_000, 20_000, 200_000)
+
+
+class JobQueue(NamedTuple):
+    """The commands on one queue.
+
+    Attributes:
+        push: a format for the job.
+        pop: lacks its timeout.
+        read: answers the jobs in the order of the pops, or reversed if `is_reversed`.
+        target: the list to which a pop moves its job; empty if it removes the job.
+    """
+
+    key: str
+    push: str
+    pop: str
+    read: str
+    is_reversed: bool = False
+    target: str = ""
+
+    def job_in(self, reply: Any) -> int | None:  # noqa: ANN401 - a reply
+        """Returns the job in a reply to `pop` that is no error."""
+        return None if reply is None else int(reply if self.target else reply[1])
+
+
+PLAIN_QUEUES = (
+    JobQueue("head", "RPUSH head {0}", "BLPOP empty head", "LRANGE head 0 -1"),
+    JobQueue("tail", "LPUSH tail {0}", "BRPOP tail", "LRANGE tail 0 -1", is_reversed=True),
+    JobQueue("sorted", "ZADD sorted {0} {0}", "BZPOPMIN sorted", "ZRANGE sorted 0 -1"),
+    JobQueue(
+        "new", "RPUSH new {0}", "BLMOVE new taken LEFT RIGHT", "LRANGE new 0 -1", target="taken"
+    ),
+)
+SESSION_QUEUE = JobQueue("once", "RPUSH once {0}", "BLPOP once", "LRANGE once 0 -1")
+"""Only sessions pop from it, so no death of a node explains a missing job."""
+
+
+class JobQueues:
+    """The queues of one run. It has only some of the plain ones, so that workers compete.
+
+    Attributes:
+        plain_queues: the queues that all workers share.
+        watched: the plain calls for which a node may still take or put back a job.
+    """
+
+    def __init__(self, run: QueueRun) -> None:
+        self.plain_queues = run.rng.sample(PLAIN_QUEUES, run.rng.choice((1, 2, 2)))
+        self.queues = [*self.plain_queues, SESSION_QUEUE]
+        self.watched: list[WatchedPop] = []
+        self._run = run
+        self._histories = {queue: JobHistory(queue.key) for queue in self.queues}
+
+    def draw_push(self, queue: JobQueue | None = None) -> DrawnCall:
+        queue, push = queue or self._run.rng.choice(self.queues), self._run.begin_write()
+        self._histories[queue].pushes[push.number] = push
+        return DrawnCall(queue.push.format(push.number), partial(self._run.end_write, push))
+
+    def begin_pop(self, queue: JobQueue) -> tuple[RecordedPop, str]:
+        """Returns the record of a new call, and its timeout."""
+        pop = RecordedPop(self._run.now)
+        self._histories[queue].pops.append(pop)
+        return pop, self._run.rng.choice(_TIMEOUTS_S)
+
+    def after_event(self) -> None:
+        self.watched = [each for each in self.watched if not each.settle()]
+
+    def check(self, query: Callable[[Query], Reply]) -> None:
+        """Reads the final state, and judges all replies."""
+        for watched in self.watched:  # by now only those of removed nodes
+            watched.abandon(may_lose=watched.is_in_flight)
+        for queue, history in self._histories.items():
+            left = jobs_in(queue, query)
+            if queue.target:
+                history.check_moved(_read_jobs(f"LRANGE {queue.target} 0 -1", query) + left)
+            else:
+                self._run.counts["jobs lost in flight"] += history.check_popped(left)
+
+
+def jobs_in(queue: JobQueue, query: Callable[[Query], Reply]) -> list[int]:
+    """Returns the jobs that wait in a queue, the next one first."""
+    return _read_jobs(queue.read, query)[:: -1 if queue.is_reversed else 1]
+
+
+def _read_jobs(line: str, query: Callable[[Query], Reply]) -> list[int]:
+    reply = query(read(*line.encode().split()))
+    jobs: Any = reply.items if isinstance(reply, Shaped) else reply
+    return [int(job) for job in jobs]
+
+
+class WatchedPop:
+    """Follows one plain call on its node, until that has answered it or has nothing left to do."""
+
+    def __init__(
+        self,
+        run: QueueRun,
+        queue: JobQueue,
+        pop: RecordedPop,
+        server: SimulatedServer,
+        stream: ClientStream,
+    ) -> None:
+        assert server.driver is not None
+        self.server = server
+        self._run = run
+        self._queue = queue
+        self._pop = pop
+        self._driver: MemoryDriver = server.driver
+        self._attempts = server.driver.node.gateway.listeners.blocked.attempts
+        self._stream = stream
+        self._connection = next((n for n, s in server.driver.sockets.items() if s is stream), None)
+        self._parser = ReplyParser()
+        self._reported_losses = self._attempts.statistics.failed_put_backs
+        self._is_answered = False
+        self._is_overdue = False  # answered with `UNKNOWN`, while its attempt goes on
+        self._was_in_flight = False  # after the last event
+        stream.tap = self._read_reply
+
+    def settle(self) -> bool:
+        """Ends the record if the call can have no further effect; returns whether it has ended."""
+        if self._is_answered:
+            return True
+        if self.server.driver is not self._driver:
+            self.abandon(may_lose=self._was_in_flight or self.is_in_flight)
+            return True
+        self._was_in_flight = self.is_in_flight
+        losses = self._attempts.statistics.failed_put_backs
+        has_reported, self._reported_losses = losses > self._reported_losses, losses
+        self._pop.may_lose |= has_reported and self._is_deserted
+        if self._was_in_flight or not self._is_deserted:
+            return False
+        self.abandon(may_lose=False)
+        return True
+
+    def abandon(self, *, may_lose: bool) -> None:
+        """Ends the record without a reply."""
+        self._pop.ended, self._pop.is_abandoned = self._run.now, True
+        self._pop.may_lose |= may_lose
+        self._run.counts["pops abandoned"] += 1
+        self._run.counts["pops that may lose a job"] += self._pop.may_lose
+
+    @property
+    def _is_deserted(self) -> bool:
+        """Whether the node knows that no client waits for the job."""
+        return self._is_overdue or self._connection not in self._driver.sockets
+
+    @property
+    def is_in_flight(self) -> bool:
+        """Whether the node is taking a job for this connection, or putting one back."""
+        return self._connection in self._attempts.connections
+
+    def _read_reply(self, data: bytes) -> None:
+        for reply in self._parser.receive(data):
+            self._stream.tap = None
+            if not self._run.has_failed(reply):
+                self._pop.job = self._queue.job_in(reply)
+                self._run.counts["jobs popped"] += reply is not None
+            elif not self._run.is_refusal(reply):
+                self._is_overdue = self.is_in_flight
+                if self._is_overdue:
+                    return
+                self.abandon(may_lose=True)  # the node's session has lost the reply
+            self._pop.ended, self._is_answered = self._run.now, True
+
+
+class PlainWorker(ListeningClient):
+    """Makes one blocking call after the other, on any server.
+
+    Attributes:
+        sleeps_on: the queue for which it waits without a timeout, if any.
+    """
+
+    def __init__(self, run: QueueRun, jobs: JobQueues) -> None:
+        super().__init__(run, run.cluster.addresses)
+        self.sleeps_on: JobQueue | None = None
+        self._jobs = jobs
+        self._leaves = run.rng.choice(_LEAVES)
+        self._has_timeout = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._has_timeout
+
+    def connected(self) -> None:
+        self._later(self._pop, 2)
+
+    def _pop(self) -> None:
+        assert self._stream is not None
+        run, server = self._run, self._run.cluster.server_at(self.address)
+        if not server.is_up:
+            return
+        queue = run.rng.choice(self._jobs.plain_queues)
+        pop, timeout = self._jobs.begin_pop(queue)
+        self._jobs.watched.append(WatchedPop(run, queue, pop, server, self._stream))
+        self._has_timeout = timeout != "0"
+        self.sleeps_on = None if self._has_timeout else queue
+        self._send(f"{queue.pop} {timeout}")
+        if run.rng.random() < self._leaves:
+            self._later(self.break_connection, run.rng.choice(_LEAVES_WITHIN_US))
+
+    def _receive(self, reply: ReceivedReply) -> None:
+        self._forget_connection()
+        leaves = error_code(reply) or self._run.rng.random() < RECONNECTS
+        self._later(self.break_connection if leaves else self._pop, 2 * PAUSE_US)
+
+    def _forget_connection(self) -> None:
+        self.sleeps_on, self._has_timeout = None, False

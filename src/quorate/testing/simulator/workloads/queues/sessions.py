@@ -1,0 +1,247 @@
+"""Clients on the core that `quorate.Redis` and the Clerks use for waits and subscriptions.
+
+They never give up on a node's failure. So only a session that has lost a reply, or a cancellation
+during a long outage, leaves an outcome unknown; the program is then told.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from quorate.client.core.errors import (
+    NotExecutedError,
+    OutcomeUnknownError,
+    ReplyLostError,
+    SessionExpiredError,
+)
+from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.steps import OpenLink, StepResult, Steps
+from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberState, SubscriberSteps
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.job_history import RecordedPop
+from quorate.testing.simulator.checks.message_history import RecordedSubscription
+from quorate.testing.simulator.checks.numbered_write import NEVER
+from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.workloads.queues.calls import (
+    PAUSE_US,
+    DrawnCall,
+    QueueRun,
+    error_code,
+)
+from quorate.testing.simulator.workloads.queues.jobs import SESSION_QUEUE, JobQueue, JobQueues
+from quorate.testing.simulator.workloads.queues.messages import Messages
+from quorate.testing.simulator.workloads.queues.streams import CREATE_GROUP, Streams
+from quorate.testing.simulator.workloads.redis_link import RedisLink
+
+_CANCELLATIONS = (0.0, 0.3)
+"""The share of pops that the program cancels if they take long; each client draws one."""
+_CANCELLED_WITHIN_US = (5_000, 50_000, 500_000)
+_NOT_EXECUTED = ErrorReply("NOTEXECUTED")
+_UNKNOWN = ErrorReply("UNKNOWN")
+
+
+class SessionClient:
+    """One connection of a pool, with one call at a time.
+
+    Args:
+        run: the surroundings.
+        cluster: shared with the other connections of the process.
+        draw_call: returns its next call.
+    """
+
+    def __init__(
+        self, run: QueueRun, cluster: KnownCluster, draw_call: Callable[[], DrawnCall]
+    ) -> None:
+        self._run = run
+        self._draw_call = draw_call
+        self._link = RedisLink(dial=run.dial, scheduler=run.scheduler, rng=run.rng)
+        self._state = ClientState(cluster, None, run.rng, reply_timeout_us=self._link.timeout_us)
+        self._call: tuple[DrawnCall, Steps[list[Any]]] | None = None
+        self._is_cancelled = False
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return self._call is None and not self._link.late
+
+    def start(self) -> None:
+        if not self._stopped:
+            call, link = self._draw_call(), self._link
+            words = call.line.encode().split(b" ")
+            self._call = call, self._state.call([words], self._run.now, is_linked=link.is_linked)
+            self._is_cancelled = False
+            self._advance(None)
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._link.mishaps = 0.0
+
+    def break_connection(self) -> None:
+        self._link.break_connection()
+
+    def _advance(self, result: StepResult | None) -> None:
+        assert self._call is not None
+        steps = self._call[1]
+        try:
+            step = next(steps) if result is None else steps.send(result)
+        except StopIteration as end:
+            self._end(end.value[0])
+        except (NotExecutedError, OutcomeUnknownError) as error:
+            self._link.drop()
+            self._end(self._reply_for(error))
+        else:
+            self._link.carry_out(step, self._advance)
+
+    def _reply_for(self, error: NotExecutedError | OutcomeUnknownError) -> ErrorReply:
+        if isinstance(error, NotExecutedError):
+            return _NOT_EXECUTED
+        if not (self._is_cancelled or isinstance(error, SessionExpiredError | ReplyLostError)):
+            raise HistoryError(f"a call in a session has ended with {error!r}")
+        self._run.counts["unknown outcomes in sessions"] += 1
+        return _UNKNOWN
+
+    def _end(self, reply: object) -> None:
+        assert self._call is not None
+        (call, _), self._call = self._call, None
+        call.end(reply)
+        self._run.scheduler.after(self._run.rng.randrange(1, PAUSE_US), self.start)
+
+
+class SessionWorker(SessionClient):
+    """Waits for jobs and for entries of the stream, and cancels some of its pops.
+
+    Attributes:
+        sleeps_on: the queue for which it waits without a timeout, if any.
+    """
+
+    def __init__(
+        self, name: str, run: QueueRun, cluster: KnownCluster, jobs: JobQueues, streams: Streams
+    ) -> None:
+        super().__init__(run, cluster, self._draw_wait)
+        self.sleeps_on: JobQueue | None = None
+        self._name = name
+        self._jobs = jobs
+        self._streams = streams
+        self._cancellations = run.rng.choice(_CANCELLATIONS)
+        self._has_group = False
+        self._pop: RecordedPop | None = None
+        streams.history.exact_consumers.add(name)
+
+    @property
+    def is_idle(self) -> bool:
+        return super().is_idle or (self.sleeps_on is not None and not self._link.late)
+
+    def cancel(self) -> None:
+        """Cancels the present call if it is a pop, as the drivers do."""
+        if self._pop is None or self._call is None or self._is_cancelled:
+            return
+        self._is_cancelled = self._pop.is_abandoned = True
+        self.sleeps_on = None
+        self._link.drop()
+        if self._state.is_popping:
+            self._run.counts["pops cancelled in flight"] += 1
+            self._state.cancel(self._run.now)
+            self._advance(StepResult.interrupted(self._run.now))
+        else:
+            self._call[1].close()
+            self._end(_NOT_EXECUTED)
+
+    def _draw_wait(self) -> DrawnCall:
+        rng = self._run.rng
+        queue = rng.choice((SESSION_QUEUE, SESSION_QUEUE, *self._jobs.plain_queues, None, None))
+        if queue is None and not self._has_group:
+            return DrawnCall(CREATE_GROUP, self._end_creation)
+        if queue is None:
+            return DrawnCall(self._streams.draw_group_read(self._name), self._end_group_read)
+        pop, timeout = self._jobs.begin_pop(queue)
+        self._pop, self.sleeps_on = pop, queue if timeout == "0" else None
+        if rng.random() < self._cancellations:
+            delay_us = rng.randrange(1, rng.choice(_CANCELLED_WITHIN_US))
+            self._run.scheduler.after(delay_us, partial(self._cancel_pop, pop))
+        return DrawnCall(f"{queue.pop} {timeout}", partial(self._end_pop, queue, pop))
+
+    def _cancel_pop(self, pop: RecordedPop) -> None:
+        if pop is self._pop:
+            self.cancel()
+
+    def _end_pop(self, queue: JobQueue, pop: RecordedPop, reply: object) -> None:
+        self._pop = self.sleeps_on = None
+        pop.ended = self._run.now
+        if not self._run.has_failed(reply):
+            pop.job = queue.job_in(reply)
+            self._run.counts["jobs popped in sessions"] += reply is not None
+        elif not self._run.is_refusal(reply):
+            pop.may_lose = pop.is_abandoned = True
+            pop.ended = NEVER
+
+    def _end_creation(self, reply: object) -> None:
+        self._has_group = self._streams.has_group(reply)
+
+    def _end_group_read(self, reply: object) -> None:
+        self._streams.end_group_read(self._name, reply)
+        if error_code(reply) and not self._run.is_refusal(reply):
+            self._streams.history.exact_consumers.discard(self._name)
+
+
+class SessionSubscriber:
+    """A subscription that moves between nodes. Each `MessageGap` begins a new record of it.
+
+    Attributes:
+        subscription: the record since the confirmation or the last gap.
+    """
+
+    def __init__(self, run: QueueRun, cluster: KnownCluster, messages: Messages) -> None:
+        self.subscription: RecordedSubscription | None = None
+        self._run = run
+        self._messages = messages
+        self._client = ClientState(cluster, None, run.rng)
+        self._link = RedisLink(dial=run.dial, scheduler=run.scheduler, rng=run.rng)
+        self._topic, self._prefix = messages.draw_topic()
+        self._linked_at = 0
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._link.late
+
+    def start(self) -> None:
+        if not self._stopped:
+            state = self._client.new_subscriber()
+            state.submit([f"{self._prefix}SUBSCRIBE".encode(), self._topic.encode()])
+            self._advance(state, state.run(self._run.now), None)
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._link.mishaps = 0.0
+
+    def break_connection(self) -> None:
+        self._link.break_connection()
+
+    def close(self) -> None:
+        self.subscription = None
+        self._link.drop()
+
+    def _advance(
+        self, state: SubscriberState, steps: SubscriberSteps, result: StepResult | None
+    ) -> None:
+        step = next(steps) if result is None else steps.send(result)
+        while state.has_unread:
+            match state.take():
+                case [b"message" | b"pmessage", *_, bytes(number)]:
+                    self._messages.receive(self.subscription, number)
+                case MessageGap() | [b"subscribe" | b"psubscribe", _, 1]:
+                    self._begin_record()
+                case error:
+                    assert isinstance(error, NotExecutedError) or self._run.is_refusal(error), error
+                    self.close()
+                    self._run.scheduler.after(PAUSE_US, self.start)
+                    return
+        if isinstance(step, OpenLink):
+            self._linked_at = self._run.now
+        self._link.carry_out(step, partial(self._advance, state, steps))
+
+    def _begin_record(self) -> None:
+        self._run.counts["gaps reported"] += self.subscription is not None
+        self.subscription = self._messages.history.subscribe(self._topic, self._linked_at)
+        self.subscription.confirmed = self._run.now
