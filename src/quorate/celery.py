@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 import redis
 from celery.backends import redis as celery_redis
 from kombu.transport import redis as kombu_redis
-from kombu.utils.url import maybe_sanitize_url
+from kombu.utils.url import maybe_sanitize_url, parse_url
 
 from quorate.client.redis_py.blocking import ConnectionPool
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
@@ -38,31 +38,46 @@ class _Channel(kombu_redis.Channel):
 
     def _connparams(self, asynchronous: bool = False) -> dict[str, Any]:  # noqa: FBT001, FBT002
         settings = self.connection.client
-        options = super()._connparams(asynchronous) | _hosts(settings.alt)
+        options = super()._connparams(asynchronous) | _hosts(settings.alt or [settings.hostname])
         options["retry_timeout"] = settings.transport_options.get("retry_timeout", RETRY_TIMEOUT_S)
-        return once_options(redis.SSLConnection if settings.ssl else redis.Connection, options)
+        is_tls = bool(settings.ssl)
+        if "://" in (settings.hostname or ""):
+            url = parse_url(settings.hostname)
+            is_tls |= url["transport"] == "rediss" or "ssl" in url
+            options |= url.get("ssl", {})
+            options["db"] = self._prepare_virtual_host(url["virtual_host"] or settings.virtual_host)
+            options["username"] = url["userid"] or settings.userid
+            options["password"] = url["password"] or settings.password
+        return once_options(redis.SSLConnection if is_tls else redis.Connection, options)
 
 
 class Transport(kombu_redis.Transport):
-    """kombu's transport for Redis. It also takes the transport option `retry_timeout`."""
+    """kombu's transport for Redis. It also takes the transport option `retry_timeout`.
+
+    The first URL gives the login, the database and whether to use TLS.
+    """
 
     Channel = _Channel
+    can_parse_url = True  # kombu would drop the scheme, and `rediss://` would not be encrypted
+
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        # After an outage, kombu would go on to the next URL with its own transport for `redis://`.
+        client.cycle = None
 
 
 class _ResultConsumer(celery_redis.ResultConsumer):
     """Fetches the results that may have been published during a gap of its subscription."""
 
-    _checked: tuple[object, int] = (None, 0)
-
     def drain_events(self, timeout: float | None = None) -> None:
         super().drain_events(timeout)
-        pubsub = self._pubsub
-        gaps = getattr(getattr(pubsub, "connection", None), "gaps", 0)
-        if gaps and self._checked != (pubsub, gaps):
-            keys = list(self.subscribed_to)
-            for result in filter(None, self.backend.client.mget(keys) if keys else ()):
-                self.on_state_change(self._decode_result(result), None)
-            self._checked = (pubsub, gaps)
+        connection: Any = getattr(self._pubsub, "connection", None)
+        if gaps := getattr(connection, "gaps", 0):
+            with self.reconnect_on_error():
+                keys = list(self.subscribed_to)
+                for result in filter(None, self.backend.client.mget(keys) if keys else ()):
+                    self.on_state_change(self._decode_result(result), None)
+            connection.gaps = max(0, connection.gaps - gaps)
 
 
 class Backend(celery_redis.RedisBackend):

@@ -1,15 +1,16 @@
 """Workers of Celery and RQ on Quorate's connections, while the nodes are killed in turn.
 
-The tests are skipped unless those packages are installed.
+A test is skipped unless its packages are installed.
 """
 
 import contextlib
-import importlib
+import importlib.util
 import os
 import signal
 import subprocess
 import sys
 from collections import Counter
+from datetime import timedelta
 
 import pytest
 from tests.client.test_quorate_redis import killed_in_turn
@@ -82,21 +83,27 @@ def test_rq(start_cluster, tmp_path, monkeypatch, queues):
     ):
         eventually(lambda: rq.Worker.count(store), "the worker has started")
         with killed_in_turn(cluster):
-            for number in range(JOBS):
-                rq.Queue(connection=store).enqueue(jobs.work, number)
+            queue = rq.Queue(connection=store)
+            queue.enqueue_in(timedelta(seconds=1), jobs.work, 0)
+            for number in range(1, JOBS):
+                queue.enqueue(jobs.work, number)
             check_each_ran_once(store)
 
 
-def test_celery(start_cluster, tmp_path, monkeypatch):
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "eventlet"])
+def test_celery(start_cluster, tmp_path, monkeypatch, pool):
     pytest.importorskip("celery")
+    if pool in ("gevent", "eventlet") and importlib.util.find_spec(pool) is None:
+        pytest.skip(f"{pool} is not installed")
     cluster = start_cluster()
     urls, hosts = (
         ";".join(f"redis://{each}/1" for each in cluster.servers),
         ",".join(cluster.servers),
     )
     source = CELERY_JOBS.format(urls=urls, hosts=hosts)
-    jobs = jobs_module(tmp_path, monkeypatch, "celery_jobs", source)
-    with jobs.store, worker(tmp_path, "celery", "-A", "celery_jobs", "worker", "--concurrency=2"):
+    jobs = jobs_module(tmp_path, monkeypatch, f"{pool}_jobs", source)
+    options = ["--concurrency=2", "-P", pool]
+    with jobs.store, worker(tmp_path, "celery", "-A", f"{pool}_jobs", "worker", *options):
         eventually(jobs.app.control.ping, "the worker has started")
         with killed_in_turn(cluster):
             for first in range(0, JOBS, 3):
