@@ -6,7 +6,7 @@ from tests.node.cluster import SECOND
 
 from quorate import MessageGap, NotExecutedError, OutcomeUnknownError
 from quorate.client.core.pipelines.steps import Listen, StepResult
-from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
+from quorate.client.core.pipelines.subscriber import MAX_KEPT_REPLIES, MAX_UNREAD_BYTES
 
 
 def once(driver, name, action):
@@ -57,6 +57,22 @@ def test_wait_without_a_node_is_not_executed():
     once(driver, b"QUORATE.AWAIT", lambda: crash_all(cluster))
     with pytest.raises(NotExecutedError):
         driver.call("BLPOP jobs 0")
+
+
+def test_time_in_a_wait_leaves_time_to_find_another_node():
+    """A slice took longer than the timeout, so the call ended at the first failure of a node."""
+    cluster = started()
+    driver = Driver(cluster, timeout_s=1)
+
+    def fail_late(commands):
+        if commands[0][0] != b"QUORATE.AWAIT":
+            return False
+        driver.fault = lambda _: False
+        cluster.run(int(commands[0][2]) * 900)
+        return True
+
+    driver.fault = fail_late
+    assert driver.call("BLPOP jobs 3") == [None]
 
 
 def test_busy_queue_costs_one_round_trip():
@@ -123,6 +139,11 @@ class Subscriber(Driver):
                 self.advance(self.carry_out(self._step))
         return items
 
+    def idle(self, duration_us):
+        end = self.cluster.now + duration_us
+        while self.cluster.now < end:
+            self.advance(self.carry_out(self._step))
+
     def carry_out(self, step):
         if not isinstance(step, Listen):
             return super().carry_out(step)
@@ -179,6 +200,24 @@ def test_outage_is_reported_and_the_subscriptions_return():
     assert isinstance(subscriber.receive(1)[0], MessageGap)
 
 
+def test_subscriber_without_subscriptions_reports_no_outage():
+    """Its idle time counted as an outage, as between two tasks of Celery."""
+    cluster = started()
+    subscriber = subscribed(cluster, timeout_s=1)
+    subscriber.submit("UNSUBSCRIBE")
+    subscriber.receive(2)
+    subscriber.idle(3 * SECOND)
+    subscriber.link.close()
+    subscriber.submit("SUBSCRIBE c")
+    assert subscriber.receive(1) == [[b"subscribe", b"c", 1]]
+
+    subscriber.submit("UNSUBSCRIBE")
+    subscriber.receive(1)
+    crash_all(cluster)
+    subscriber.idle(3 * SECOND)
+    assert not subscriber.state.has_unread
+
+
 def test_lost_permission_ends_only_its_subscription():
     cluster = started()
     subscriber = subscribed(cluster)
@@ -196,3 +235,13 @@ def test_unread_messages_are_replaced_by_a_gap():
     gap, *messages = subscriber.receive(3)
     assert isinstance(gap, MessageGap)
     assert messages == [large, [b"message", b"a", b"last"]]
+
+
+def test_unread_confirmations_are_limited_too():
+    """A program that only sends tasks of Celery subscribes for each, and never reads."""
+    subscriber = subscribed(started())
+    confirmation = [b"unsubscribe", bytes(MAX_UNREAD_BYTES // (4 * MAX_KEPT_REPLIES)), 0]
+    subscriber.advance(StepResult(replies=[confirmation] * 4 * MAX_KEPT_REPLIES))
+    *kept, gap = subscriber.receive(MAX_KEPT_REPLIES + 1)
+    assert kept == [confirmation] * MAX_KEPT_REPLIES
+    assert isinstance(gap, MessageGap)

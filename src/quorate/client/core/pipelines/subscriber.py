@@ -23,9 +23,11 @@ REPLY_TIMEOUT_US = 5_000_000
 """Longer than the 3 s after which a node itself times a request out."""
 REFUSAL_PAUSE_US = 1_000_000
 MAX_UNREAD_BYTES = 32 * 1024 * 1024
-"""Beyond this, the unread messages are replaced by a gap. A node has the same limit."""
+"""Beyond this, the unread messages and replies are replaced by a gap. A node has the same limit."""
+MAX_KEPT_REPLIES = 10_000
+"""How many of the latest unread confirmations and errors stay before such a gap."""
 MAX_NAMES_PER_REQUEST = 512
-_BYTES_PER_MESSAGE = 200  # of the objects around its strings
+_BYTES_PER_ITEM = 200  # of the objects around its strings
 
 _SUBSCRIBE_OF = {
     b"unsubscribe": b"subscribe",
@@ -103,7 +105,7 @@ class SubscriberState:
     def take(self) -> Any:  # noqa: ANN401 - a reply
         """Returns the next message, reply, exception or `MessageGap`."""
         item = self._unread.popleft()
-        self._unread_bytes -= _message_bytes(item)
+        self._unread_bytes -= _size(item)
         return item
 
     def confirmations(self) -> list[list[Any]]:
@@ -140,6 +142,8 @@ class SubscriberState:
             if not self._sent and (is_silent or self._unsent or self._unsent_own):
                 silent_since = failover.now
             commands = self._take_commands(is_silent=is_silent)
+            if not self._sent and not self._is_subscribed:  # there is nothing for a node to serve
+                failover.note_progress()
             left_us = silent_since - failover.now
             left_us += REPLY_TIMEOUT_US if self._sent else PING_INTERVAL_US
             if left_us <= 0:
@@ -160,10 +164,14 @@ class SubscriberState:
         requests, self._unsent_own = self._unsent_own, []
         while self._unsent and self._gap is None:  # an UNSUBSCRIBE must not overtake its SUBSCRIBE
             requests.append(self._unsent.popleft())
-        if is_silent and not requests and not self._sent and any(self._names.values()):
+        if is_silent and not requests and not self._sent and self._is_subscribed:
             requests.append(SubscriberRequest(b"ping", deque(), is_own=True))
         self._sent += requests
         return [[request.kind.upper(), *request.names] for request in requests]
+
+    @property
+    def _is_subscribed(self) -> bool:
+        return any(self._names.values())
 
     def _prepare_next_link(self, cause: object) -> None:
         self._unsent.extendleft(each for each in reversed(self._sent) if not each.is_own)
@@ -175,28 +183,26 @@ class SubscriberState:
                 SubscriberRequest(kind, deque(names[at : at + MAX_NAMES_PER_REQUEST]), is_own=True)
                 for at in range(0, len(names), MAX_NAMES_PER_REQUEST)
             ]
-        self._unread_bytes -= sum(map(_message_bytes, self._held))
+        self._unread_bytes -= sum(map(_size, self._held))
         self._held.clear()
         if self._unsent_own and self._gap is None:
             self._gap = MessageGap(f"the connection to a node was replaced: {cause}")
 
     def _report(self, error: Exception) -> None:
-        """Fails the requests to subscribe; without one, the reader gets the error."""
+        """Fails the requests to subscribe; without one, a subscribed reader gets the error."""
         failed = [request for request in tuple(self._unsent) if request.is_subscribe]
         for request in failed:
             request.is_done, request.failure = True, error
             self._unsent.remove(request)
-        if not failed and not (self._unread and isinstance(self._unread[-1], Exception)):
-            self._unread.append(error)
+        is_reported = self._unread and isinstance(self._unread[-1], Exception)
+        if self._is_subscribed and not failed and not is_reported:
+            self._add(error)
 
     # ------------------------------------------------------------------ replies
 
     def _handle(self, reply: Any) -> None:  # noqa: ANN401 - a reply
-        if size := _message_bytes(reply):
-            self._add_message(reply, size)
-            return
-        if not self._sent:
-            self._unread.append(reply)
+        if _is_message(reply) or not self._sent:
+            self._add(reply)
             return
         request = self._sent[0]
         if isinstance(reply, Exception):
@@ -204,7 +210,7 @@ class SubscriberState:
         else:
             request.is_done = request.kind == b"ping" or self._confirm(request, reply[1])
             if not request.is_own:
-                self._unread.append(reply)
+                self._add(reply)
         if request.is_done:
             self._sent.popleft()
         if self._gap is not None and not self._sent and not self._unsent_own:
@@ -226,7 +232,7 @@ class SubscriberState:
     def _refuse(self, request: SubscriberRequest, error: Exception) -> None:
         request.is_done, request.refusal = True, error
         if not request.is_own:
-            self._unread.append(error)
+            self._add(error)
         elif len(request.names) > 1:  # the user may have lost the permission for only one
             self._unsent_own += [
                 SubscriberRequest(request.kind, deque([name]), is_own=True)
@@ -234,26 +240,36 @@ class SubscriberState:
             ]
         elif request.names:
             del self._names[request.kind][request.names[0]]
-            self._unread.append(error)
+            self._add(error)
 
-    def _add_message(self, message: list[Any], size: int) -> None:
+    def _add(self, item: object) -> None:
+        size = _size(item)
         if self._unread_bytes and self._unread_bytes + size > MAX_UNREAD_BYTES:
-            kept = [each for each in self._unread if _is_reply(each)]
-            self._unread = deque([*kept, MessageGap("the program has not read them in time")])
-            self._unread_bytes, self._held = 0, []
+            self._drop_unread()
         self._unread_bytes += size
-        (self._unread if self._gap is None else self._held).append(message)
+        is_held = self._gap is not None and _is_message(item)
+        (self._held if is_held else self._unread).append(item)
+
+    def _drop_unread(self) -> None:
+        kept = [each for each in self._unread if _is_reply(each)][-MAX_KEPT_REPLIES:]
+        self._unread = deque([*kept, MessageGap("the program has not read them in time")])
+        self._unread_bytes, self._held = sum(map(_size, kept)), []
 
 
-def _message_bytes(item: object) -> int:
-    """Returns the memory of a message; 0 for anything else."""
-    if isinstance(item, list) and item[0] in _MESSAGES:
-        return _BYTES_PER_MESSAGE + len(item[-2]) + len(item[-1] or b"")
-    return 0
+def _size(item: object) -> int:
+    """Returns about how many bytes a message or reply occupies; 0 for a gap."""
+    if isinstance(item, MessageGap):
+        return 0
+    parts = item if isinstance(item, list) else [item]
+    return _BYTES_PER_ITEM + sum(len(part) for part in parts if isinstance(part, bytes))
+
+
+def _is_message(item: object) -> bool:
+    return isinstance(item, list) and item[0] in _MESSAGES
 
 
 def _is_reply(item: object) -> bool:
-    return not isinstance(item, MessageGap) and not _message_bytes(item)
+    return not isinstance(item, MessageGap) and not _is_message(item)
 
 
 def _is_outage(reply: object) -> bool:

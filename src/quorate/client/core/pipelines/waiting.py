@@ -18,6 +18,8 @@ from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.steps import Steps, Words
 
 MAX_SLICE_US = 2_000_000
+MIN_SLICE_US = 100_000
+"""A short timeout for outages shortens the slices no further."""
 BUSY_QUEUE_US = 10_000
 """After a turn that came this quickly, the next call begins with an attempt."""
 
@@ -129,8 +131,8 @@ class BlockingCalls:
 
         Args:
             request: a read that waits.
-            may_end: whether that was so already. Then a failure ends this slice, and the command's
-                timeout ends the search for a node.
+            may_end: whether the command has found nothing before, so that nil is a true reply. Then
+                a failure ends this slice, and the command's timeout ends the search for a node.
         """
         failover = self._failover
         failover.deadline = self._ends_at if may_end else None
@@ -164,6 +166,9 @@ class BlockingCalls:
 
     def _slice_ms(self) -> bytes:
         slice_us = self._slice_us
+        if (timeout_us := self._failover.timeout_us) is not None:
+            # A slice that fails counts as part of the outage. Most of the time must be left then.
+            slice_us = min(slice_us, max(MIN_SLICE_US, timeout_us // 4))
         if self._ends_at is not None:
             slice_us = min(slice_us, self._ends_at - self._failover.now)
         return b"%d" % max(1, -(-slice_us // 1000))
