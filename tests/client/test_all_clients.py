@@ -293,17 +293,23 @@ def test_close_leaves_no_socket_open(secure, connect, as_app):
     assert [each for each in sockets if each.fileno() >= 0] == []
 
 
+def open_sockets():
+    sockets = (each for each in gc.get_objects() if issubclass(type(each), socket.socket))
+    return {each for each in sockets if each.fileno() >= 0}
+
+
 def sockets_to(address):
     found = []
-    for each in gc.get_objects():
+    for each in open_sockets():
         with contextlib.suppress(OSError):  # it is not connected
-            if issubclass(type(each), socket.socket) and each.getpeername() == address:
+            if each.getpeername() == address:
                 found.append(each)
     return found
 
 
 def test_refused_login_ends_the_call(secure, connect, as_app):
     """The last test with this node, which delays logins after wrong passwords."""
+    of_other_tests = open_sockets()
     for login, text in (
         ({"ca": as_app["ca"]}, "(?i)authenticat"),
         (as_app | {"password": "wrong"}, "invalid username-password"),
@@ -313,6 +319,7 @@ def test_refused_login_ends_the_call(secure, connect, as_app):
             pytest.raises(client.AuthenticationError, match=text),
         ):
             client.increment("app:n")
+        assert open_sockets() <= of_other_tests
 
 
 # --------------------------------------------------------------------- staying with one cluster

@@ -6,6 +6,7 @@ import inspect
 import itertools
 import os
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -255,7 +256,7 @@ if child:
 
 def python(program, *arguments):
     command = [sys.executable, "-c", program, *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=HANG_S)
 
 
 @pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
@@ -354,6 +355,19 @@ async def test_pool_makes_a_plain_client_write_once(cluster, key, ours, theirs, 
         await done(pool.disconnect())
 
 
+@pytest.mark.parametrize("module", [quorate.redis, quorate.redis.asyncio])
+async def test_pool_can_be_handled_like_that_of_redis_py(url, key, module):
+    """In 0.2.0, these names were redis-py's own classes."""
+    first, changed = module.from_url(url), module.ConnectionPool.from_url(url)
+    assert isinstance(first.connection_pool, module.ConnectionPool)
+    assert isinstance(module.BlockingConnectionPool(), module.ConnectionPool)
+    changed.connection_class = type("Subclass", (changed.connection_class,), {})
+    copied = module.ConnectionPool(**first.connection_pool.connection_kwargs)
+    for count, pool in enumerate([changed, copied], 1):
+        assert await done(module.Redis(connection_pool=pool).incr(key)) == count
+        await done(pool.disconnect())
+
+
 @pytest.mark.parametrize("protocol", [2, 3])
 async def test_blocking_commands_in_a_pipeline_answer_like_redis_py(cluster, url, make, protocol):
     def calls(pipe):
@@ -402,6 +416,45 @@ async def test_pubsub_is_that_of_redis_py(url, make, key, protocol):
     assert await done(client.ping()) is True
 
 
+async def test_subscriptions_return_after_a_failed_attempt(url, make):
+    """After `disconnect`, redis-py's callback was called only once, also if that failed."""
+    client = make(url)
+    await done(client.execute_command("ACL SETUSER returning on >secret +@all &*"))
+    pubsub = make(url, username="returning", password="secret").pubsub()
+    await done(pubsub.subscribe("returns"))
+    await done(pubsub.connection.disconnect())
+    await done(client.execute_command("ACL SETUSER returning off"))
+    with pytest.raises(redis.AuthenticationError):
+        await done(pubsub.get_message(timeout=HANG_S))
+    await done(client.execute_command("ACL SETUSER returning on"))
+    assert (await done(pubsub.get_message(timeout=HANG_S)))["type"] == "subscribe"
+    await done(client.publish("returns", "again"))
+    assert (await done(pubsub.get_message(timeout=HANG_S)))["data"] == b"again"
+    await done(getattr(pubsub, "aclose", pubsub.close)())
+
+
+EXITS = """
+import sys, quorate
+
+class Result:  # as Celery's
+    def __del__(self):
+        self.pubsub.unsubscribe("news")
+        self.pubsub.close()
+
+results = [Result(), Result()]
+for result in results:
+    result.pubsub = quorate.Redis.from_url(sys.argv[1]).pubsub()
+    result.pubsub.subscribe("news")
+results[0].pubsub.connection.disconnect()
+"""
+
+
+def test_finalizer_may_use_a_subscription_at_exit(url):
+    """It waited forever for a thread, which no longer runs then."""
+    result = python(EXITS, url)
+    assert (result.returncode, result.stderr) == (0, "")
+
+
 def is_readable(connection, timeout_s=HANG_S):
     return bool(select.select([connection._sock], [], [], timeout_s)[0])  # noqa: SLF001 - as kombu
 
@@ -426,6 +479,26 @@ def test_polled_connection_waits_in_the_background(cluster, key):
         assert is_readable(connection)
         connection.disconnect()  # with its reply unread
         assert plain.lrange(key, 0, -1) == [b"a", b"b"]
+
+
+def test_interrupted_read_leaves_no_wait_behind(cluster, url, key):
+    """The next command waited for the pop, and got its reply."""
+
+    def interrupt():
+        eventually(lambda: plain.info("clients")["blocked_clients"], "the client waits")
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    with contextlib.ExitStack() as stack:
+        handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+        stack.callback(signal.signal, signal.SIGINT, handler)
+        plain = stack.enter_context(cluster.redis(1))
+        client = stack.enter_context(quorate.Redis.from_url(url, single_connection_client=True))
+        assert not is_readable(client.connection, 0)
+        stack.enter_context(ThreadPoolExecutor(1)).submit(interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            client.blpop(key)
+        plain.rpush(key, "a")
+        assert client.llen(key) == 1
 
 
 def test_close_ends_the_wait_of_another_thread(cluster, url, key):

@@ -1,7 +1,8 @@
 """Executes calls and keeps subscriptions in threads."""
 
 import os
-import select
+import selectors
+import sys
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -60,10 +61,10 @@ class BlockingLink(ABC):
             self._send(commands)
         self._collect(result.replies)
         if not result.replies:
-            poll = select.poll()
-            poll.register(self._fileno(), select.POLLIN)
-            poll.register(wake.socket, select.POLLIN)
-            poll.poll(timeout_us / 1000)
+            with selectors.DefaultSelector() as selector:  # eventlet removes `select.poll`
+                selector.register(self._fileno(), selectors.EVENT_READ)
+                selector.register(wake.socket, selectors.EVENT_READ)
+                selector.select(timeout_us / 1e6)
             self._collect(result.replies)
 
     @property
@@ -146,7 +147,8 @@ def _drive(call: Steps[list[Any]], link: BlockingLink, result: StepResult | None
 class SubscriberThread:
     """Keeps subscriptions in a thread, so that they move on also while the program is busy.
 
-    Any thread may use it. In a forked process it counts as closed.
+    Any thread may use it. It counts as closed in a forked process and while the interpreter exits,
+    because its thread is gone then, and may have left a lock held.
 
     Args:
         state: the subscriptions.
@@ -170,7 +172,7 @@ class SubscriberThread:
 
     @property
     def is_closed(self) -> bool:
-        return self._is_closed or self._process != os.getpid()
+        return self._is_closed or self._process != os.getpid() or sys.is_finalizing()
 
     def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
         """Sends a command. One that subscribes returns when it is in effect or has failed.

@@ -26,8 +26,12 @@ class AsyncOnceConnection(OnceConnection):
         """Drops the replies that the last user has not read. The next call connects."""
         if self._subscriber is None:
             self._replies.clear()
-            for callback in self._take_connect_callbacks():
-                await _awaited(callback(self))
+            try:
+                for callback in self._take_connect_callbacks():
+                    await _awaited(callback(self))
+            except BaseException:
+                await self.disconnect()  # the next use tries again
+                raise
 
     async def disconnect(self, *_: Any, **__: Any) -> None:
         self._note_disconnect()

@@ -14,10 +14,8 @@ class ConnectionPool(OncePool, redis.asyncio.ConnectionPool):
     _connection_type = AsyncOnceConnection
 
 
-class BlockingConnectionPool(OncePool, redis.asyncio.BlockingConnectionPool):
+class BlockingConnectionPool(ConnectionPool, redis.asyncio.BlockingConnectionPool):
     """`redis.asyncio.BlockingConnectionPool` for a Quorate cluster."""
-
-    _connection_type = AsyncOnceConnection
 
 
 class Redis(redis.asyncio.Redis):
@@ -25,7 +23,9 @@ class Redis(redis.asyncio.Redis):
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:
         super().__init__(**options)
-        adopt(self.connection_pool, AsyncOnceConnection, retry_timeout=retry_timeout)
+        adopt(self.connection_pool, AsyncOnceConnection, retry_timeout)
+        if type(self.connection_pool) is redis.asyncio.ConnectionPool:
+            self.connection_pool.__class__ = ConnectionPool  # for `isinstance`
 
     @classmethod
     def from_url(cls, url: str, *arguments: Any, **options: Any) -> Self:

@@ -14,10 +14,8 @@ class ConnectionPool(OncePool, redis.ConnectionPool):
     _connection_type = BlockingOnceConnection
 
 
-class BlockingConnectionPool(OncePool, redis.BlockingConnectionPool):
+class BlockingConnectionPool(ConnectionPool, redis.BlockingConnectionPool):
     """`redis.BlockingConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
-
-    _connection_type = BlockingOnceConnection
 
 
 class Redis(redis.Redis):
@@ -38,7 +36,9 @@ class Redis(redis.Redis):
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "connection_pool":  # `__init__` of redis-py may take a connection right after
-            adopt(value, BlockingOnceConnection, retry_timeout=self._retry_timeout)
+            adopt(value, BlockingOnceConnection, self._retry_timeout)
+            if type(value) is redis.ConnectionPool:
+                value.__class__ = ConnectionPool  # for `isinstance` with `quorate.redis`
         super().__setattr__(name, value)
 
     @classmethod

@@ -2,7 +2,9 @@
 
 import os
 import socket
+import sys
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from quorate.client.core.errors import ClerkError, NotExecutedError
@@ -19,6 +21,27 @@ STALLED_S = 10.0
 """After a subscriber's thread has stood still for this long, `subscribe` returns unconfirmed."""
 
 
+class _CallThread:
+    """Runs a function. `Thread.join` would not do: after Ctrl-C it takes a thread for ended."""
+
+    def __init__(self, function: Callable[[], None]) -> None:
+        self._ended = threading.Event()
+        self._process = os.getpid()
+
+        def run() -> None:
+            try:
+                function()
+            finally:
+                self._ended.set()
+
+        threading.Thread(target=run, name="quorate blocking command", daemon=True).start()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Returns whether the function has ended. It never will after a fork, or at exit."""
+        is_gone = self._process != os.getpid() or sys.is_finalizing()
+        return not is_gone and self._ended.wait(timeout_s)
+
+
 class BlockingOnceConnection(OnceConnection):
     """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
 
@@ -28,8 +51,7 @@ class BlockingOnceConnection(OnceConnection):
         self._subscriber: SubscriberThread | None = None
         self._is_in_use = False
         self._bell: Doorbell | None = None
-        self._waiting: threading.Thread | None = None  # until its reply is read
-        self._waiting_process = 0
+        self._waiting: _CallThread | None = None  # until its reply is read
 
     @property
     def is_connected(self) -> bool:
@@ -59,8 +81,7 @@ class BlockingOnceConnection(OnceConnection):
         if subscriber is not None:
             subscriber.close()
         waiting, self._waiting = self._waiting, None
-        if waiting is not None and self._waiting_process == os.getpid():
-            waiting.join()
+        if waiting is not None and waiting.wait():
             self._put_back_unread()
             self._link.close()  # the thread may have opened another
         bell, self._bell = self._bell, None
@@ -77,6 +98,8 @@ class BlockingOnceConnection(OnceConnection):
         self._finish_waiting()
         try:
             if self._is_for_subscriber(commands):
+                if sys.is_finalizing():  # threads no longer run, and the subscriptions end anyway
+                    return
                 self._subscribe_again()
                 if failure := self._present_subscriber().submit(commands[0], STALLED_S).failure:
                     raise failure
@@ -99,8 +122,12 @@ class BlockingOnceConnection(OnceConnection):
         return self._subscriber
 
     def _subscribe_again(self) -> None:
-        for callback in self._take_connect_callbacks():
-            callback(self)
+        try:
+            for callback in self._take_connect_callbacks():
+                callback(self)
+        except BaseException:
+            self.disconnect()  # the next use tries again
+            raise
 
     # ------------------------------------------------------------------ a call in a thread
 
@@ -112,13 +139,15 @@ class BlockingOnceConnection(OnceConnection):
                 self._replies.append(error)
             bell.ring()
 
-        thread = threading.Thread(target=wait, name="quorate blocking command", daemon=True)
-        thread.start()
-        self._waiting, self._waiting_process = thread, os.getpid()
+        self._waiting = _CallThread(wait)
 
     def _finish_waiting(self) -> None:
         if (waiting := self._waiting) is not None:
-            waiting.join()
+            try:
+                waiting.wait()
+            except BaseException:
+                self.disconnect()  # as redis-py does, or the next command would get this reply
+                raise
             self._waiting = None
 
     def _put_back_unread(self) -> None:
@@ -133,7 +162,7 @@ class BlockingOnceConnection(OnceConnection):
     def can_read(self, timeout: float | None = 0) -> bool:
         self._subscribe_again()
         if (waiting := self._waiting) is not None:
-            waiting.join(timeout)
+            waiting.wait(timeout)
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
             return subscriber.wait(timeout) or self._has_ended_by_itself(subscriber)

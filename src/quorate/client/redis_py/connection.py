@@ -19,7 +19,7 @@ from quorate.client.core.pipelines.subscriber import (
 )
 from quorate.client.drivers.notices import log
 from quorate.client.redis_py.errors import for_redis_py
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, cluster_of
+from quorate.client.redis_py.pools import cluster_of
 from quorate.runtime.clock import monotonic_us
 
 _LINK_OPTIONS: dict[str, Any] = {
@@ -55,7 +55,7 @@ class OnceConnection:
         link_class: type[Any],
         link_timeout: float,
         cluster_pin: ClusterPin,
-        retry_timeout: float | str | None = RETRY_TIMEOUT_S,
+        retry_timeout: float | str | None,
         **options: Any,
     ) -> None:
         self.gaps = 0
@@ -162,7 +162,7 @@ class OnceConnection:
             return []
         self._has_lost_subscriptions = False
         found = [callback for each in self._connect_callbacks if (callback := each())]
-        self.gaps = self.gaps + 1 if found else 0  # without any, it has another user
+        self.gaps = self.gaps + 1 if found else 0  # without a callback, its `PubSub` was closed
         return found
 
     def _push_handler(self) -> Callable[[Any], Any] | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from functools import cache
 from typing import Any, ClassVar
 
 import redis
@@ -112,8 +113,8 @@ class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
 
 
 class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
-    def __init__(self, connection_class: type[Any], options: dict[str, Any]) -> None:
-        super().__init__(connection_class, options)
+    def __init__(self, connection_class: type, options: dict[str, Any]) -> None:
+        super().__init__(_closing_at_once(connection_class), options)
         self._reader: asyncio.Task[redis.RedisError] | None = None  # from the first `Listen` on
         self._arrived: list[Any] = []
 
@@ -123,7 +124,7 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
         if reader is not None:
             reader.cancel()
         if connection is not None:
-            await _close(connection)
+            await connection.disconnect()
         if reader is not None:
             await asyncio.wait([reader])
 
@@ -182,16 +183,22 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
         except redis.RedisError:
             return False
         finally:
-            await _close(probe)
+            await probe.disconnect()
 
 
-async def _close(connection: Any) -> None:
-    """Closes a connection without waiting for its node.
+@cache
+def _closing_at_once(connection_class: type[Any]) -> type[Any]:
+    """Returns a subclass that closes without waiting for its node, also after a refused login.
 
     With TLS, redis-py alone would keep the socket open until the node has confirmed the end. A
     frozen node never does, and a program's event loop may stop before a healthy one has.
     """
-    writer = getattr(connection, "_writer", None)
-    if writer is not None and not writer.is_closing():
-        writer.transport.abort()
-    await connection.disconnect(nowait=True)
+
+    class Connection(connection_class):  # type: ignore[misc]
+        async def disconnect(self, *_: Any, **__: Any) -> None:
+            writer = getattr(self, "_writer", None)
+            if writer is not None and not writer.is_closing():
+                writer.transport.abort()
+            await super().disconnect(nowait=True)
+
+    return Connection

@@ -24,13 +24,14 @@ _lock = threading.Lock()
 
 
 class OncePool:
-    """Makes a pool of redis-py adopt itself. It takes several hosts, and `retry_timeout`."""
+    """Lets a pool of redis-py make Quorate's connections. It takes several hosts."""
 
     _connection_type: ClassVar[type[Any]]
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        adopt(self, self._connection_type)
+    def make_connection(self) -> Any:
+        # Not in `__init__`: programs change or copy the options of a pool before they use it.
+        adopt(self, self._connection_type, RETRY_TIMEOUT_S)
+        return super().make_connection()  # type: ignore[misc]
 
     @classmethod
     def from_url(cls, url: str, **options: Any) -> Self:
@@ -39,34 +40,31 @@ class OncePool:
         return cast("Self", super().from_url(url, **options | hosts))  # type: ignore[misc]
 
 
-def adopt(pool: Any, connection_class: type[Any], **defaults: Any) -> None:
+def adopt(pool: Any, connection_class: type[Any], retry_timeout: float | None) -> None:
     """Replaces the class of a pool's connections, unless that was done before.
 
     Args:
         pool: a pool of redis-py.
         connection_class: a subclass of `OnceConnection`.
-        defaults: options for the connections, unless the pool has them.
+        retry_timeout: for the connections, unless the pool has that option.
 
     Raises:
         ValueError: the pool or its options cannot be used.
     """
     with _lock:
-        options = pool.connection_kwargs
-        if "link_class" not in options:
-            _check_unused(pool)
-            options.update(once_options(pool.connection_class, defaults | options))
-            pool.connection_class = connection_class
-        elif defaults.keys() - options.keys():
-            _check_timeout(defaults.get("retry_timeout"))
-            options.update(defaults | options)
-
-
-def _check_unused(pool: Any) -> None:
-    if getattr(pool, "cache", None):
-        raise ValueError(_UNSUPPORTED)
-    made = ("_available_connections", "_in_use_connections", "_connections")
-    if any(getattr(pool, name, None) for name in made):
-        raise ValueError("this pool has plain connections already: give quorate.Redis a new one")
+        if connection_class in getattr(pool.connection_class, "__mro__", ()):
+            return
+        if getattr(pool, "cache", None):
+            raise ValueError(_UNSUPPORTED)
+        options = {"retry_timeout": retry_timeout} | pool.connection_kwargs
+        options = once_options(pool.connection_class, options)
+        made = ("_available_connections", "_in_use_connections", "_connections")
+        if any(getattr(pool, name, None) for name in made):
+            raise ValueError(
+                "this pool has plain connections already: give quorate.Redis a new one"
+            )
+        pool.connection_kwargs.update(options)
+        pool.connection_class = connection_class
 
 
 def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
@@ -77,17 +75,14 @@ def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, An
     """
     if "path" in options or "connection_pool" in options:
         raise ValueError(_UNSUPPORTED)
-    _check_timeout(options.get("retry_timeout"))
-    cluster_of(options)
+    timeout = options["retry_timeout"]
+    if timeout is not None and not 0 < float(timeout) < float("inf"):
+        raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
+    cluster_of(options)  # checks the addresses
     # RQ raises `socket_timeout` later to outlast its pops. A frozen node would hold it that long.
     link_timeout = options.get("socket_timeout") or SOCKET_TIMEOUT_S
     own = {"link_class": link_class, "link_timeout": link_timeout, "cluster_pin": ClusterPin()}
     return options | own
-
-
-def _check_timeout(timeout: float | str | None) -> None:
-    if timeout is not None and not 0 < float(timeout) < float("inf"):
-        raise ValueError(f"retry_timeout is a number of seconds above 0 or None, not {timeout}")
 
 
 def split_url(url: str) -> tuple[str, dict[str, Any]]:
