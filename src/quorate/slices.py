@@ -63,6 +63,15 @@ def pause_point(*, may_vary: bool = False) -> None:
             worker.caller.switch(False)
 
 
+def end_slice() -> None:
+    """Pauses the current job, however short its slice was, because it has left work to the node."""
+    worker = getcurrent()
+    if type(worker) is _Worker:
+        if worker.is_cancelled:
+            raise GreenletExit
+        worker.caller.switch(False)
+
+
 def in_parts(items: Sequence[ItemT], size: int = PART_ITEMS) -> Iterator[Sequence[ItemT]]:
     """Yields the items in parts of this size, with a pause point between two parts."""
     if len(items) <= size:

@@ -8,6 +8,7 @@ import math
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
 
+from quorate.kv.data.event_stream import RELEASED_AT_ONCE
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -146,6 +147,19 @@ def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cl
     assert 4 * SECOND < cluster.now - began < 5 * SECOND
     assert leader.node.replica.is_working(cluster.now)
     assert await_replies(cluster, reader) == [b"1"]
+
+
+def test_messages_of_one_script_reach_the_node_over_several_turns(cluster):
+    """Every node handled them in one turn, which could be long enough for an election."""
+    leader, count = cluster.leader, 2 * RELEASED_AT_ONCE + 1
+    subscriber = sending(leader, encode("SUBSCRIBE", "news"))
+    await_replies(cluster, subscriber)
+    cluster.timer.is_on = False
+    script = "for i = 1, ARGV[1] do redis.call('PUBLISH', 'news', i) end"
+    sending(leader, encode("EVAL", script, 0, count))
+    step_until(cluster, lambda: is_busy(leader), 100)
+    messages = await_replies(cluster, subscriber, count, 100)
+    assert [int(message) for _, _, message in messages] == [*range(1, count + 1)]
 
 
 def test_count_of_subscribers_waits_for_long_writes(cluster):

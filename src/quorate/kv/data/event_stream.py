@@ -1,9 +1,14 @@
 """Collects the `events` of the state machine until its node takes them."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged, KeysTracked, Published
 from quorate.kv.data.journal import Journal
+from quorate.slices import end_slice
+
+RELEASED_AT_ONCE: Final = 2_000
+"""The node handles this many events in a few milliseconds."""
 
 
 class KeyInterest:
@@ -103,8 +108,12 @@ class EventStream:
         self.add(AllKeysChanged())
 
     def release_held(self) -> None:
-        self._ready += self.held
-        self.held.clear()
+        """Passes the held events to the node in parts, and lets it handle each."""
+        while self.held:
+            self._ready += self.held[:RELEASED_AT_ONCE]
+            del self.held[:RELEASED_AT_ONCE]
+            if self.held:
+                end_slice()
 
     def take(self) -> Sequence[Event]:
         """Returns each event once. It may be called while an entry is paused."""
