@@ -71,14 +71,20 @@ def finish(process: subprocess.Popen[bytes]) -> None:
         raise subprocess.CalledProcessError(process.returncode, process.args)
 
 
-def run_without_faults(supervisor: Supervisor, ledger: Ledger, jobs: range, seconds: float) -> None:
-    def count_runs() -> int:
-        ledger.read()
-        return ledger.count("ran", jobs)
+def wait_for_event(ledger: Ledger, event: str, jobs: range, count: int) -> None:
+    """Waits until `count` of the jobs have had the event. Times out only if nothing progresses."""
 
+    def count_now() -> int:
+        ledger.read()
+        return ledger.count(event, jobs)
+
+    while (before := count_now()) < count:
+        wait_for(lambda before=before: count_now() > before, f"the next line `{event}`")
+
+
+def run_without_faults(supervisor: Supervisor, ledger: Ledger, jobs: range, seconds: float) -> None:
     finish(supervisor.produce(jobs, seconds))
-    while (runs := count_runs()) < len(jobs):
-        wait_for(lambda runs=runs: count_runs() > runs, "a job to run")
+    wait_for_event(ledger, "ran", jobs, len(jobs))
 
 
 def wait_for_late_jobs(ledger: Ledger, jobs: range, late_s: float) -> None:
@@ -105,6 +111,7 @@ def measure(row: str, count: int, late_s: float, directory: Path) -> str:
             run_without_faults(supervisor, ledger, warm_up, WARM_UP_S)
             run_without_faults(supervisor, ledger, timed, 0)
             producer = supervisor.produce(jobs, LEAD_S + FAULTS * (FAULT_S + CALM_S))
+            wait_for_event(ledger, "accepted", jobs, 1)
             inject_faults(servers)
             finish(producer)
             wait_for_late_jobs(ledger, jobs, late_s)
