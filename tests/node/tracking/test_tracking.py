@@ -286,3 +286,18 @@ def test_node_that_jumps_by_a_snapshot_closes_its_trackers():
     cluster.heal()
     cluster.run(SECOND)
     assert [each.is_closed for each in (client, target, plain)] == [True, True, False]
+
+
+def test_cache_is_emptied_before_a_reply_from_behind_a_snapshot():
+    """The connection ended only after its replies, and so its client kept old values meanwhile."""
+    cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=8 * 1024))
+    writer = Caller(cluster, cluster.run_until_led())
+    client = tracking(cluster)
+    client.send("GET k")
+    cluster.isolate(client.server.id)
+    writer.send(*[("SET", "k", "x" * 8_000)] * 5)
+    writer.send(*[("SET", "k", "x" * 8_000)] * 5, "SET other new")
+    assert client.send("GET other") == []
+    cluster.heal()
+    cluster.run(SECOND)
+    assert client.send() == [*invalidations(None), b"new"]

@@ -81,9 +81,11 @@ class Trackers:
     def finish_all(self) -> None:
         """Ends all trackers' connections, and those that they redirect to, after their replies.
 
-        Call it when the node may miss a change. A client drops its cache with its connection.
+        Call it when the node may miss a change. A client drops its cache with its connection, but
+        those replies may take seconds, so the caches are emptied first.
         """
         for tracker in self._trackers.values():
+            self.invalidate_all(tracker)
             for connection_id in (tracker.connection_id, tracker.options.redirect):
                 if connection_id in self._connections:
                     self._connections[connection_id].finish()
