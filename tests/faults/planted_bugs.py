@@ -17,6 +17,7 @@ from tests.faults import (
     founding_plants,
     level_plants,
     membership_plants,
+    queue_plants,
     raft_plants,
     replica_plants,
     script_plants,
@@ -102,6 +103,10 @@ def simulate_collections(seed):
 
 def simulate_scripts(seed):
     World(RunOptions(seed=seed, seconds=6, tempo=3, scripts=True)).run()
+
+
+def simulate_queues(seed):
+    World(RunOptions(seed=seed, seconds=4, tempo=3, queues=True)).run()
 
 
 def simulate_redis(seed):
@@ -275,6 +280,14 @@ SCRIPTS = {
     script_plants.snapshot_lacks_scripts: STATE,
 }
 
+QUEUES = {
+    queue_plants.element_lost_with_closed_connection: r"jobs \[.*\] are lost",
+    queue_plants.waiter_misses_a_push: "a worker sleeps while",
+    queue_plants.subscription_outlasts_a_snapshot: "a gap",
+    queue_plants.message_delivered_again_after_a_replay: "was delivered again",
+    queue_plants.reads_are_not_tracked: "a cache is stale",
+}
+
 UPGRADE = {
     level_plants.keys_expire_by_own_clock: STATE,
     level_plants.keys_are_ordered_by_hash: f"{STATE}|before its time",
@@ -415,6 +428,7 @@ def _bugs():
         ("users", simulate_users, USERS),
         ("collections", simulate_collections, COLLECTIONS),
         ("scripts", simulate_scripts, SCRIPTS),
+        ("queues", simulate_queues, QUEUES),
         ("redis", simulate_redis, REDIS),
         ("slices", simulate_slices, SLICES),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),

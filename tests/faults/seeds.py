@@ -69,4 +69,7 @@ SEEDS = {
     "simulation/newest_snapshot_sent_instead": 2,
     "swarm/snapshot_name_not_synced": 5,
     "users/login_without_read_index": 6,
+    "queues/element_lost_with_closed_connection": 2,
+    "queues/reads_are_not_tracked": 2,
+    "queues/waiter_misses_a_push": 2,
 }

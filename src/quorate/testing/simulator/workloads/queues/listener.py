@@ -8,6 +8,9 @@ from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.queues.calls import PAUSE_US, QueueRun
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
+_RECONNECTS_US = (10_000, PAUSE_US)
+"""The longest pause between connections. A quick client meets nodes that replay their logs."""
+
 
 class ListeningClient(ABC):
     """Has one connection at a time. After `stop` it keeps that one, and makes no other.
@@ -24,6 +27,7 @@ class ListeningClient(ABC):
         self.address = servers[0]
         self._run = run
         self._servers = servers
+        self._reconnect_us = run.rng.choice(_RECONNECTS_US)
         self._stream: ClientStream | None = None
         self._parser = ReplyParser()
         self._stopped = False
@@ -78,4 +82,4 @@ class ListeningClient(ABC):
     def connection_lost(self) -> None:
         self._stream = None
         self._forget_connection()
-        self._later(self.start)
+        self._later(self.start, self._reconnect_us)
