@@ -24,6 +24,7 @@ from quorate.slices import pause_point
 NEW_ENTRIES: Final = MAX_ID
 """The id that `>` stands for."""
 _OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_MOST_OPTION_WORDS: Final = 16
 
 
 class StreamRead:
@@ -139,9 +140,11 @@ def _parse_timeout(argument: bytes, date_ms: int) -> int:
 
 
 def keys_of_read(arguments: list[bytes]) -> UsedKeys:
-    """Returns the keys of a call; none if it is wrong. As in Redis, reading is enough for both."""
+    """Returns the keys of a call. As in Redis, reading is enough for `XREADGROUP` too."""
     try:
-        call = StreamRead(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP")
-    except CommandError:
-        return []
-    return [(key, READ) for key in call.keys]
+        keys = StreamRead(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP").keys
+    except CommandError:  # Redis checks permissions first, on the keys that it guesses
+        words = [word[:8].upper() for word in arguments[:_MOST_OPTION_WORDS]]
+        rest = arguments[words.index(b"STREAMS") + 1 :] if b"STREAMS" in words else []
+        keys = rest[: len(rest) // 2]
+    return [(key, READ) for key in keys]
