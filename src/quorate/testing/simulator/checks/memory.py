@@ -18,8 +18,8 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 """Types of objects that are not followed: code and the definitions of commands do not grow, and a
 method would lead to the simulator."""
 
-_OBJECTS = 1000
-"""A node without entries and sessions holds about 750, and a leader up to 150 more."""
+_OBJECTS = 1145
+"""A node without entries and sessions holds about 900, and a leader up to 150 more."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
