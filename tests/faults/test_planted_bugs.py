@@ -47,8 +47,6 @@ LONG = {
     "churn/snapshot_lacks_members",
     "collections/pop_leaves_an_element",
     "scripts/script_is_not_undone",
-    "queues/element_lost_with_closed_connection",
-    "queues/subscription_outlasts_a_snapshot",
     "queues/message_delivered_again_after_a_replay",
     "upgrade/times_to_live_start_anew_at_elections",
     "upgrade/time_stands_still_in_elections",

@@ -31,7 +31,12 @@ def run_with_hash_seed(hash_seed, *arguments):
 @pytest.mark.long
 @pytest.mark.parametrize(
     "options",
-    [["churn"], ["upgrade"], ["users", "collections", "scripts", "redis_clients"], ["queues"]],
+    [
+        ["churn"],
+        ["upgrade"],
+        ["users", "collections", "scripts", "redis_clients"],
+        pytest.param(["queues"], marks=pytest.mark.soak),
+    ],
 )
 def test_seed_determines_the_run(options):
     run = run_with_hash_seed("1", "7", *options)

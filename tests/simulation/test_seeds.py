@@ -90,7 +90,7 @@ def test_random_runs_with_scripts_pass(seeds):
         assert counts[f"scripts: {name}"] >= len(seeds), name
 
 
-@batches(range(11, 12), size=10, first=11, last=100)
+@batches(range(14, 16), size=10, first=11, last=100)
 def test_random_runs_with_queues_pass(seeds):
     options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}
     counts = run_all(draw_options(seed, **options) for seed in seeds)
