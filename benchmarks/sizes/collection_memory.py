@@ -15,7 +15,7 @@ from benchmarks.harness.collection_data import KINDS, LoneMachine, filling
 from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.turns import started
 
-from quorate.kv.data.collection import MAX_PACKED_MEMBERS
+from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
 from quorate.server.process.memory import resident_bytes
 
 

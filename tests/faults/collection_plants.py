@@ -5,9 +5,9 @@ from itertools import count
 from quorate.kv.commands import lists
 from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
-from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.list_value import List
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.list_value import List
 from quorate.kv.table.context import Context, Random
 
 

@@ -5,9 +5,9 @@ from typing import Final
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.events import Event
-from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY, encode_reply

@@ -12,14 +12,14 @@ import msgspec
 
 from quorate.kv.commands.dumps.stream_items import entry_items, items_after_entries
 from quorate.kv.data.clock import shifted
-from quorate.kv.data.collection import Collection
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.list_value import List
 from quorate.kv.data.script_store import Library
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
 from quorate.kv.old_levels import level1
 from quorate.protocol.levels import Since

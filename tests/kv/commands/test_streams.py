@@ -5,7 +5,7 @@ import tracemalloc
 import pytest
 from tests.kv.server import START_MS, Server
 
-from quorate.kv.data.streams.groups import MAX_NAME_BYTES
+from quorate.kv.data.types.streams.groups import MAX_NAME_BYTES
 from quorate.kv.formats.entries import MALFORMED_REPLY, decode_reply
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import NULL_ARRAY, OK, SimpleString

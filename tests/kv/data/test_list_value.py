@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.examples import few_examples
 
-from quorate.kv.data.list_value import List
+from quorate.kv.data.types.list_value import List
 
 sizes = st.sampled_from([0, 1, 2, 63, 64, 65, 127, 128, 129, 256, 700])
 changes = st.tuples(

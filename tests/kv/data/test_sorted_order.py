@@ -5,7 +5,7 @@ from bisect import bisect_left, insort
 
 import pytest
 
-from quorate.kv.data.sorted_order import SortedEntries
+from quorate.kv.data.types.sorted_order import SortedEntries
 
 
 @pytest.mark.parametrize(("seed", "size"), [*enumerate([0, 1, 1_025, 2_500, 9_000, 9_000])])

@@ -1,6 +1,6 @@
 import random
 
-from quorate.kv.data.streams.rows import CHUNK_ROWS, SortedRows
+from quorate.kv.data.types.streams.rows import CHUNK_ROWS, SortedRows
 
 
 def test_same_as_a_sorted_dict():

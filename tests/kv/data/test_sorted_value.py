@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.examples import few_examples
 
-from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score_of
+from quorate.kv.data.types.sorted_value import SortedSet, entries_of, member_of, score_of
 
 members = st.binary(max_size=2) | st.integers(0, 40).map(lambda number: b"%d" % number)
 scores = st.floats(allow_nan=False) | st.sampled_from([-1.0, -0.0, 0.0, 1.0])

@@ -7,8 +7,8 @@ from typing import Final
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.commands.lists import lmove, lmpop, lpop, rpop
 from quorate.kv.commands.sorted_sets.removal import zmpop, zpopmax, zpopmin
-from quorate.kv.data.list_value import List
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns, Run

@@ -1,8 +1,8 @@
 """The commands on the time to live of keys."""
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import Value
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context

@@ -6,10 +6,10 @@ from itertools import chain
 from typing import Final
 
 from quorate.kv.commands.members import check_additions, pay_for_changes
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context

@@ -18,10 +18,10 @@ from quorate.kv.commands.field_expiry import (
 from quorate.kv.commands.hashes import free_if_expired, prepare_pairs, values_of
 from quorate.kv.commands.members import checked_length
 from quorate.kv.commands.strings.basic import EXPIRY_SYNTAX
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context

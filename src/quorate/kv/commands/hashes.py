@@ -25,9 +25,9 @@ from quorate.kv.commands.strings.long_double import (
     is_infinity,
     parse_float,
 )
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context

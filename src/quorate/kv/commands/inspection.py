@@ -7,12 +7,12 @@ Redis with default settings, as programs expect, and not how Quorate stores valu
 from functools import partial
 from zlib import crc32
 
-from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.list_value import List
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels.memory_usage import sampled_memory

@@ -20,14 +20,14 @@ from quorate.kv.commands.strings.basic import (
     as_reply,
     strings_in,
 )
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.keyspace import DATABASES
-from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.ranks import in_order
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value, copy_of, type_of
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps, prices

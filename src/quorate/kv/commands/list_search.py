@@ -10,9 +10,9 @@ from typing import Final
 
 from quorate.kv.commands.lists import REPLACE_STEPS, check_elements, read_range
 from quorate.kv.commands.members import REPLY_STEPS, checked_length
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.list_value import List
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context

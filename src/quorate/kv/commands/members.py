@@ -7,9 +7,9 @@ adding them to a reply. The caller checks the size of the reply.
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.kv.data.collection import total_length
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
-from quorate.kv.data.keyed import Keyed, ValueT
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.keyed import Keyed, ValueT
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context

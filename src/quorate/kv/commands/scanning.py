@@ -9,9 +9,9 @@ from typing import Final
 from quorate.kv.commands.members import HASHED_PER_STEP, checked
 from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.database import MAX_SCANNED_BYTES
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
-from quorate.kv.data.keyed import Keyed, ValueT
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.keyed import Keyed, ValueT
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context

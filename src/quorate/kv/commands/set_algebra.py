@@ -14,10 +14,10 @@ from quorate.kv.commands.members import (
 )
 from quorate.kv.commands.scanning import next_page
 from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.keyed import Keyed
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.set_value import Set, in_reply_order
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.set_value import Set, in_reply_order
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context

@@ -3,9 +3,9 @@
 from typing import Any, Final
 
 from quorate.kv.commands.members import check_replacement
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
 from quorate.kv.parts import sorted_in_parts, string_parts
 from quorate.kv.table.context import Context

@@ -17,9 +17,9 @@ from quorate.kv.commands.members import (
     random_members,
 )
 from quorate.kv.commands.scanning import scan_members
-from quorate.kv.data.collection import total_length
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.set_value import Set
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.set_value import Set
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

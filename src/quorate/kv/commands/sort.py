@@ -11,13 +11,13 @@ from quorate.kv.commands.lists import read_range
 from quorate.kv.commands.members import REPLY_STEPS, all_members, check_replacement
 from quorate.kv.commands.sort_options import SortOptions, keys_to_sort
 from quorate.kv.commands.sorted_sets.results import members_of, read_entries
-from quorate.kv.data.collection import Collection
-from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.packing import KEY_BYTES
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError
 from quorate.kv.long_strings import copy_string, frozen

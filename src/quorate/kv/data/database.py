@@ -14,15 +14,15 @@ from zlib import crc32
 from sortedcontainers import SortedList
 
 from quorate.kv.data.clock import NEVER, Clock
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.event_stream import EventStream
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import EventClass, Notifier
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
     Changes,

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from mypy_extensions import mypyc_attr
 
-from quorate.kv.data.collection import Collection, Parts
 from quorate.kv.data.hashed_dict import Walk
+from quorate.kv.data.types.collection import Collection, Parts
 from quorate.kv.data.values import Packed, Stored, String, Value, with_deadline
 
 Item = tuple[bytes, "String | Packed | Parts", int]

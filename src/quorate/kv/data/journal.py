@@ -9,9 +9,9 @@ written again and again.
 from typing import Final, Protocol
 from zlib import crc32
 
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.packing import unpack
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import (
     CHANGE_SHIFT,
     Changes,

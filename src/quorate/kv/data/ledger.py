@@ -3,7 +3,7 @@
 from collections import deque
 from typing import Final
 
-from quorate.kv.data.collection import Collection
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import Leftovers
 
 _WAITING_VALUES: Final = 64

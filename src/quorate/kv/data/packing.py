@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.data.collection import Collection
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import Expiring, Kept, Packed, Stored, Value
 
 KEY_BYTES: Final = 120

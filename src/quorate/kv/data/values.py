@@ -4,8 +4,8 @@ from typing import Final, TypeAlias, final
 
 import msgspec
 
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.hashed_dict import LAST_TAKEN
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.errors import CommandError
 from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point

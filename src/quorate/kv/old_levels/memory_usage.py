@@ -4,9 +4,9 @@ from itertools import islice
 from typing import Final
 
 from quorate.kv.data.database import Database
-from quorate.kv.data.hash_value import Hash
 from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.packing import KEY_BYTES
+from quorate.kv.data.types.hash_value import Hash
 
 MAX_SAMPLES: Final = 1_000
 _DEFAULT_SAMPLES: Final = 5

@@ -6,8 +6,8 @@ levels up to 6 only.
 
 from typing import Final
 
-from quorate.kv.data.collection import Collection
 from quorate.kv.data.database import Database
+from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import String
 from quorate.kv.old_levels.prices import lcs_work
 from quorate.kv.table.definition import Command

@@ -3,7 +3,7 @@
 The price list in `_work` is closed: it names commands of those levels only.
 """
 
-from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.values import String, Value
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels.caps import MAX_REPLY_BYTES

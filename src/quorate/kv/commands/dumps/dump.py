@@ -6,12 +6,12 @@ from typing import Final
 
 from quorate.kv.commands.dumps.stream_items import entry_items, items_after_entries
 from quorate.kv.commands.members import all_members
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.list_value import List
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value
 from quorate.kv.parts import release
 from quorate.kv.table.context import Context

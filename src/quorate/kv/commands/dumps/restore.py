@@ -10,13 +10,13 @@ from quorate.kv.commands.dumps import plain
 from quorate.kv.commands.dumps.stream_items import add_item, check_item
 from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.commands.members import check_replacement, checked_length, pay_for_changes
-from quorate.kv.data.collection import Collection
-from quorate.kv.data.hash_value import Hash
-from quorate.kv.data.list_value import List
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.set_value import Set
-from quorate.kv.data.sorted_value import SortedSet
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.set_value import Set
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import Value
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import CollectionT, Context

@@ -7,15 +7,15 @@ from quorate.kv.commands.members import checked_length
 from quorate.kv.commands.streams.arguments import check_name
 from quorate.kv.commands.streams.consumers import ASSIGN_STEPS
 from quorate.kv.data.clock import shifted
-from quorate.kv.data.streams.groups import (
+from quorate.kv.data.types.streams.groups import (
     NEVER_ACTIVE,
     PENDING_ENTRY_BYTES,
     UNKNOWN_COUNT,
     Group,
     PendingEntry,
 )
-from quorate.kv.data.streams.rows import ROW_STEPS
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.rows import ROW_STEPS
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP

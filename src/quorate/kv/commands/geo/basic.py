@@ -7,7 +7,7 @@ from quorate.kv.commands.geo.areas import distance_m
 from quorate.kv.commands.geo.geohash import position_of, score_at, standard_geohash
 from quorate.kv.commands.geo.options import parse_position, parse_unit_m
 from quorate.kv.commands.sorted_sets.basic import zadd
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error

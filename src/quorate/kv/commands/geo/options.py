@@ -1,7 +1,7 @@
 """The arguments of the commands on positions, checked in the order in which Redis checks them."""
 
 from quorate.kv.commands.geo.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_of
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer

@@ -23,7 +23,7 @@ from quorate.kv.commands.geo.options import (
     Search,
 )
 from quorate.kv.commands.sorted_sets.results import STORE_STEPS, read_entries, store
-from quorate.kv.data.sorted_value import SortedSet, entries_of, member_of, score_of
+from quorate.kv.data.types.sorted_value import SortedSet, entries_of, member_of, score_of
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context

@@ -21,8 +21,8 @@ from quorate.kv.commands.sorted_sets.results import (
     store,
 )
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.sorted_value import SortedSet, entries_in
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.sorted_value import SortedSet, entries_in
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context

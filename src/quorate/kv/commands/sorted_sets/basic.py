@@ -19,9 +19,9 @@ from quorate.kv.commands.sorted_sets.results import (
     SEARCH_STEPS,
     pairs_of,
 )
-from quorate.kv.data.collection import total_length
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context

@@ -3,7 +3,7 @@
 from typing import Final
 
 from quorate.kv.commands.sorted_sets.results import BYTES_PER_STEP, SEARCH_STEPS
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import index_range

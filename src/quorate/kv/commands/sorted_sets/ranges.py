@@ -12,7 +12,7 @@ from quorate.kv.commands.sorted_sets.results import (
     reply_of,
     store,
 )
-from quorate.kv.data.sorted_value import SortedSet
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.data.database import Database
-from quorate.kv.data.streams.groups import MAX_NAME_BYTES, Group
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.groups import MAX_NAME_BYTES, Group
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.context import Context

@@ -4,8 +4,8 @@ from typing import Final
 
 from quorate.kv.commands.streams.arguments import check_name
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.streams.groups import Group
-from quorate.kv.data.streams.rows import ROW_STEPS, SortedRows
+from quorate.kv.data.types.streams.groups import Group
+from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
 from quorate.kv.table.context import Context
 
 ASSIGN_STEPS: Final = 14 * ROW_STEPS

@@ -12,9 +12,9 @@ from quorate.kv.commands.streams.arguments import (
 )
 from quorate.kv.commands.streams.consumers import price_attempt, report_new
 from quorate.kv.data.notifier import EventClass
-from quorate.kv.data.streams.groups import UNKNOWN_COUNT, Group
-from quorate.kv.data.streams.rows import ROW_STEPS
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
+from quorate.kv.data.types.streams.rows import ROW_STEPS
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import WRITE
 from quorate.kv.table.context import Context

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from quorate.kv.commands.streams.arguments import find_stream, no_group
 from quorate.kv.commands.streams.progress import lag_of
 from quorate.kv.commands.streams.replies import ReplyMeter
-from quorate.kv.data.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Consumer, Group
-from quorate.kv.data.streams.stream import Entry, Stream
+from quorate.kv.data.types.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Consumer, Group
+from quorate.kv.data.types.streams.stream import Entry, Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ
 from quorate.kv.table.context import Context

@@ -22,9 +22,9 @@ from quorate.kv.commands.streams.consumers import (
     report_new,
 )
 from quorate.kv.commands.streams.replies import ReplyMeter
-from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
-from quorate.kv.data.streams.rows import ROW_STEPS
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
+from quorate.kv.data.types.streams.rows import ROW_STEPS
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns

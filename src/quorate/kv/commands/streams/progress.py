@@ -6,8 +6,8 @@ miscounts a group whose unread entries were trimmed.
 
 from collections.abc import Sequence
 
-from quorate.kv.data.streams.groups import UNKNOWN_COUNT, Group
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MIN_ID
 from quorate.slices import in_parts

@@ -12,7 +12,7 @@ from quorate.kv.commands.streams.arguments import (
     stream_of,
 )
 from quorate.kv.data.database import Database
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, UsedKeys
 from quorate.kv.table.parsing import parse_timeout_ms, syntax_error

@@ -14,10 +14,10 @@ from quorate.kv.commands.streams.progress import entries_read_after
 from quorate.kv.commands.streams.read_call import NEW_ENTRIES, StreamRead, keys_of_read
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.commands.streams.waiting import group_read_demand, read_demand
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
-from quorate.kv.data.streams.rows import CHUNK_ROWS, ROW_STEPS
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
+from quorate.kv.data.types.streams.rows import CHUNK_ROWS, ROW_STEPS
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.streams.stream import Entry
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.streams.stream import Entry
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import Reply

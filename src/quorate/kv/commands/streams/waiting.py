@@ -5,8 +5,8 @@ from typing import Final
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.commands.streams.arguments import no_key_or_group, parse_id, stream_of
 from quorate.kv.commands.streams.read_call import StreamRead
-from quorate.kv.data.streams.groups import UNKNOWN_COUNT, Group
-from quorate.kv.data.streams.stream import Stream
+from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
+from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Demand
 from quorate.protocol.integers import MAX_INTEGER

@@ -5,8 +5,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
 
-from quorate.kv.data.collection import MAX_PACKED_MEMBERS
-from quorate.kv.data.keyed import MAX_LISTED
+from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
+from quorate.kv.data.types.keyed import MAX_LISTED
 from quorate.kv.query import Query, read
 from quorate.protocol.replies import ErrorReply, Reply, Shaped
 from quorate.testing.simulator.checks.collection_history import CollectionCall, CollectionHistory

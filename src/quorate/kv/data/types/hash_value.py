@@ -10,9 +10,9 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from quorate.kv.data.collection import Parts
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.sorted_value import SortedSet, score_of
+from quorate.kv.data.types.collection import Parts
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.sorted_value import SortedSet, score_of
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]

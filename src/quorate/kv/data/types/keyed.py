@@ -7,13 +7,13 @@ becomes a `HashedDict` for good, and has that order. Snapshots keep both order a
 from collections.abc import Iterable, Iterator
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
-from quorate.kv.data.collection import (
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
+from quorate.kv.data.types.collection import (
     ENCODED_MEMBER_BYTES,
     PART_BYTES,
     Collection,
     Parts,
 )
-from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.slices import pause_point
 

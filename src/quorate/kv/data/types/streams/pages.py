@@ -7,8 +7,8 @@ records exceeds, so the first row from an id on is the page for that id.
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.kv.data.streams.bisection import count_below
-from quorate.kv.data.streams.rows import SortedRows
+from quorate.kv.data.types.streams.bisection import count_below
+from quorate.kv.data.types.streams.rows import SortedRows
 from quorate.protocol.stream_ids import ID_BYTES, MAX_ID
 
 PAGE_RECORDS: Final = 64

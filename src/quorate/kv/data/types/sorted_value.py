@@ -10,9 +10,9 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from quorate.kv.data.collection import total_length
-from quorate.kv.data.keyed import Keyed
-from quorate.kv.data.sorted_order import SortedEntries
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.sorted_order import SortedEntries
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 
 SCORE_BYTES: Final = 8

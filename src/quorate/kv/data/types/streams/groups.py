@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
-from quorate.kv.data.streams.pages import PAGE_RECORDS, Pages
-from quorate.kv.data.streams.rows import ROW_STEPS, SortedRows
+from quorate.kv.data.types.streams.pages import PAGE_RECORDS, Pages
+from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
 from quorate.protocol.stream_ids import ID_BYTES, MIN_ID
 from quorate.slices import in_parts, pause_point
 

@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from quorate.kv.data.collection import (
+from quorate.kv.data.types.collection import (
     ENCODED_MEMBER_BYTES,
     PART_BYTES,
     Collection,

@@ -4,7 +4,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from quorate.kv.data.keyed import Keyed
+from quorate.kv.data.types.keyed import Keyed
 from quorate.protocol.integers import is_integer
 
 _Part = tuple[int, dict[bytes, bool], bool]

@@ -8,7 +8,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from typing import ClassVar, Final
 
-from quorate.kv.data.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
+from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
 from quorate.slices import pause_point
 
 CHUNK_ROWS: Final = 256

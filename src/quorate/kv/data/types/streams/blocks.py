@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.data.streams.bisection import count_below
+from quorate.kv.data.types.streams.bisection import count_below
 from quorate.protocol.stream_ids import ID_BYTES
 
 BLOCK_ENTRIES: Final = 100
