@@ -142,6 +142,7 @@ class Gateway:
 
     def _new_listeners(self, process: bytes) -> Listeners:
         node, interest = self._node, KeyInterest()
+        limits = self._limits.at_level(Since.MESSAGES)  # earlier levels have no such clients
         blocked = BlockedClients(
             self._replica,
             serving=node.overview.serving,
@@ -157,13 +158,13 @@ class Gateway:
             node.overview,
             node.meter,
             self._known,
-            self._limits,
+            limits,
             process=process,
             pending=self._pending,
             waits=self._waits,
             pushes=self._pushes,
         )
-        trackers = Trackers(self._connections, interest, self._limits.tracking_bytes)
+        trackers = Trackers(self._connections, interest, limits.tracking_bytes)
         return Listeners(interest, blocked, broker, trackers)
 
     # ------------------------------------------------------------------ the state of the node

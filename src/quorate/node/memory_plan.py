@@ -95,9 +95,7 @@ class MemoryPlan:
             limits,
             connection_pending_bytes=min(limits.connection_pending_bytes, buffer // 2),
             node_pending_bytes=min(limits.node_pending_bytes, buffer),
-            node_push_bytes=min(limits.node_push_bytes, self._shared // 12),
             unchecked_request_bytes=min(limits.unchecked_request_bytes, unchecked),
-            tracking_bytes=min(limits.tracking_bytes, self._shared // 16),
         )
         value_bytes, connections = limits.max_large_value_bytes, limits.max_connections
         if "max_value_bytes" not in given:
@@ -116,5 +114,7 @@ class MemoryPlan:
             max_connections=connections,
             node_output_bytes=min(limits.node_output_bytes, buffer),
             node_incomplete_bytes=min(limits.node_incomplete_bytes, buffer),
+            node_push_bytes=min(limits.node_push_bytes, self._shared // 12),
+            tracking_bytes=min(limits.tracking_bytes, self._shared // 16),
         )
         return replace(limits, fitted=fitted)

@@ -58,6 +58,7 @@ class ClientMemory:
 
     def set_limits(self, limits: NodeLimits) -> None:
         self._limits = limits
+        self.pushes.set_limits(limits)
 
     @property
     def total_bytes(self) -> int:

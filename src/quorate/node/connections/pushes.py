@@ -48,6 +48,9 @@ class Pushes:
         self._queues: dict[int, PushQueue] = {}
         self._references: dict[int, int] = {}  # by the id of the bytes
 
+    def set_limits(self, limits: NodeLimits) -> None:
+        self._node_bytes = limits.node_push_bytes
+
     def size_of(self, connection: int) -> int:
         queue = self._queues.get(connection)
         return 0 if queue is None else queue.size
