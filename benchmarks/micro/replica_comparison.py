@@ -19,7 +19,7 @@ from benchmarks.micro.turn_cost import BATCHES, NODES, Cluster, Server, command
 from quorate.codec.batch import Submission, SubmissionOutcomes, decode_batch
 from quorate.codec.peer import decode_message, encode_message
 from quorate.compilation import BUILD
-from quorate.kv.data.keyspace import DEFAULT_COMPARE_PERIOD_S
+from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.entries import OK_REPLY, LoggedCommand, encode_request
 from quorate.kv.machine import KeyValueMachine
@@ -92,7 +92,7 @@ def measure_digest(first_words: list[bytes], count: int) -> str:
     times += [time.process_time() for _ in digest_in_steps(state.snapshot(), KeyspaceHash())]
     digest_s = times[-1] - times[0]
     longest_s = max(after - before for before, after in itertools.pairwise(times))
-    share = digest_s / DEFAULT_COMPARE_PERIOD_S
+    share = digest_s / DEFAULT_SETTINGS.compare_period_s
     return f"{snapshot_s:11.2f} {digest_s:9.2f} {longest_s * 1e3:16.1f} {share:15.3%}"
 
 

@@ -23,7 +23,7 @@ SOURCE = Path(quorate.__file__).parent
 YEAR_US = 365 * 24 * 3_600 * SECOND
 OTHER_CLOCKS = {
     *("monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"),
-    *("process_time", "thread_time_ns"),
+    *("process_time", "thread_time_ns", "get_clock_info"),
 }
 
 
