@@ -145,6 +145,6 @@ def keys_of_read(arguments: list[bytes]) -> UsedKeys:
         keys = StreamRead(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP").keys
     except CommandError:  # Redis checks permissions first, on the keys that it guesses
         words = [word[:8].upper() for word in arguments[:_MOST_OPTION_WORDS]]
-        rest = arguments[words.index(b"STREAMS") + 1 :] if b"STREAMS" in words else []
-        keys = rest[: len(rest) // 2]
+        first = words.index(b"STREAMS") + 1 if b"STREAMS" in words else len(arguments)
+        keys = arguments[first : (first + len(arguments)) // 2]
     return [(key, READ) for key in keys]
