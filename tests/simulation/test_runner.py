@@ -197,11 +197,11 @@ def test_objects_of_a_node_are_counted():
     vars(node)["history"] = deque(range(10_000), maxlen=10_000)
     check_memory(NodeId(1), node, keys=20)
     vars(node)["leaked"] = deque(range(1_000, 11_000))
-    with pytest.raises(InvariantError, match="holds 10"):
+    with pytest.raises(InvariantError, match=r"holds 1[01]\d{3} "):
         check_memory(NodeId(1), node, keys=20)
     # Only tables of commands are left out, not every dict that refers to commands.
     vars(node)["leaked"] = dict.fromkeys(range(1_000, 11_000), COMMANDS[b"GET"])
-    with pytest.raises(InvariantError, match="holds 10"):
+    with pytest.raises(InvariantError, match=r"holds 1[01]\d{3} "):
         check_memory(NodeId(1), node, keys=20)
 
 

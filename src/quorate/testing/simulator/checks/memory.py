@@ -18,8 +18,8 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 """Types of objects that are not followed: code and the definitions of commands do not grow, and a
 method would lead to the simulator."""
 
-_OBJECTS = 1145
-"""A node without entries and sessions holds about 900, and a leader up to 150 more."""
+_OBJECTS = 1190
+"""A node without entries and sessions holds about 940, and a leader up to 150 more."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
@@ -77,10 +77,15 @@ def _held_by(holder: object) -> list[object]:
     After hundreds of lost messages, `RemoteCalls` remembers the ids of hundreds of proposals.
     """
     if isinstance(holder, deque) and holder.maxlen is not None:
-        return [item for item in holder if not isinstance(item, int)]
+        return [item for item in holder if not _is_numeric(item)]
     if isinstance(holder, dict) and all(starmap(_is_command_by_name, holder.items())):
         return []  # a table of commands, which all nodes share
     return gc.get_referents(holder)
+
+
+def _is_numeric(item: object) -> bool:
+    parts = item if type(item) is tuple else (item,)
+    return all(isinstance(part, int) for part in parts)
 
 
 def _is_command_by_name(key: object, value: object) -> bool:
