@@ -35,7 +35,7 @@ def start(node, answers, *options):
 
     def status_if_caught_up():
         status = node.status()
-        return status if status and status.commit_index == status.last_applied > last else None
+        return status if status and status.last_index == status.last_applied > last else None
 
     last = answers["last_index"]
     node.start(*options)
