@@ -1,8 +1,10 @@
-# Everything that is done with a checkout. `make test` and `make demo` need nothing but
+# Everything that is done with a checkout. `make up` and `make test` need nothing but
 # Python 3.11+, pip and make: they set .venv up themselves. Works with make 3.81 (macOS).
 
 VENV := .venv
 RUN := $(VENV)/bin/python -m
+PIP_INSTALL := $(RUN) pip install --quiet --disable-pip-version-check --constraint constraints.txt
+RUNNABLE := $(VENV)/.runnable
 INSTALLED := $(VENV)/.installed
 DOCS_VENV := build/docs-venv
 DOCS_INSTALLED := $(DOCS_VENV)/.installed
@@ -17,7 +19,7 @@ FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
 COMPILED := src/quorate/compiled.json
 
-.PHONY: help demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference docs clean
+.PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -36,7 +38,10 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 15
 
-demo: $(INSTALLED)  ## three real servers, killed and restarted under load, in half a minute
+up: $(RUNNABLE)  ## three nodes on this machine, until Ctrl-C
+	$(VENV)/bin/quorate up
+
+demo: $(RUNNABLE)  ## three real servers, killed and restarted under load, in half a minute
 	$(VENV)/bin/quorate demo
 
 compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler and the headers of Python
@@ -45,7 +50,7 @@ test: $(INSTALLED)  ## the quick tests: first within one process, then with real
 	$(IN_PROCESS) -m "$(QUICK) and not processes"
 	$(WITH_PROCESSES) -m "$(QUICK) and processes"
 
-test-compiled: $(COMPILED)  ## the quick tests of compiled modules, and that they do what their source does
+test-compiled: $(INSTALLED) $(COMPILED)  ## the quick tests of compiled modules, and that they do what their source does
 	$(IN_PROCESS) -m "$(QUICK) and not processes" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server
 
@@ -68,10 +73,10 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
 
-torture: $(INSTALLED)  ## real servers in a hostile world for two minutes; what they answered is judged
+torture: $(RUNNABLE)  ## real servers in a hostile world for two minutes; what they answered is judged
 	$(VENV)/bin/quorate torture
 
-lab: $(INSTALLED)  ## the course's tests in virtual time, with the course's own lines
+lab: $(RUNNABLE)  ## the course's tests in virtual time, with the course's own lines
 	$(VENV)/bin/quorate lab
 
 lint: $(INSTALLED)  ## ruff, mypy, import-linter
@@ -115,12 +120,21 @@ clean:  ## forget .venv and everything else that was generated
 	find src -name '*.so' -delete
 	find src tests benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +
 
-$(INSTALLED): pyproject.toml constraints.txt scripts/bootstrap
+# .venv runs the checkout itself. It gets the tools for tests only when a target needs them.
+$(RUNNABLE): pyproject.toml constraints.txt scripts/bootstrap
 	@PYTHON="$(PYTHON)" scripts/bootstrap
+	@echo "installing Quorate's dependencies into $(VENV)"
+	@$(PIP_INSTALL) --editable .
+	@touch $@
+
+$(INSTALLED): $(RUNNABLE)
+	@echo "installing the tools for tests into $(VENV)"
+	@$(PIP_INSTALL) --editable '.[dev]'
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(INSTALLED) setup.py $(shell find src/quorate -name '*.py')
+$(COMPILED): $(RUNNABLE) setup.py $(shell find src/quorate -name '*.py')
+	@$(PIP_INSTALL) mypy setuptools
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete
 	QUORATE_COMPILE=1 $(VENV)/bin/python setup.py --quiet build_ext --inplace
