@@ -2,8 +2,13 @@
 
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
+
+DEFAULT_HOST = "127.0.0.1"
+DEFAULT_PORT = 7001
+DEFAULT_SERVERS = tuple(f"{DEFAULT_HOST}:{DEFAULT_PORT + offset}" for offset in range(3))
+"""The client addresses of `quorate up`, where clients look for a cluster unless they are told."""
 
 _FORM = "write HOST:PORT, for example 127.0.0.1:7001"
 _BLANKS_AND_QUOTES = " \t\r\n\"'`\u2018\u2019\u201c\u201d"
@@ -11,6 +16,9 @@ _BLANKS_AND_QUOTES = " \t\r\n\"'`\u2018\u2019\u201c\u201d"
 _ZERO = re.compile(r"0x?0*(\.0x?0*){0,3}", re.IGNORECASE)
 """All spellings of 0.0.0.0 that the system accepts."""
 _MAPPED_ZERO = 0xFFFF << 32  # ::ffff:0.0.0.0
+_HOST_NAME = re.compile(r"\w[\w.-]*")
+_OPTION = re.compile(r"^[^/@?]*=|[?&]password=", re.IGNORECASE)
+"""An option in a list of addresses, as clients for .NET and some URLs have them."""
 _PLAIN = {"http", "redis", "tcp"}
 TLS_SCHEMES = {"https", "rediss"}
 
@@ -141,6 +149,31 @@ def clean_address(text: str) -> str:
     return address
 
 
+def is_bare_port(text: str) -> bool:
+    """Whether a text is a port without a host: `7001` or `:7001`."""
+    return re.fullmatch(r":?[1-9][0-9]*", text) is not None
+
+
+def _is_bare_host(text: str) -> bool:
+    if text.startswith("[") and text.endswith("]"):
+        return _is_ipv6(text[1:-1])
+    return _HOST_NAME.fullmatch(text) is not None and not text.isdigit()
+
+
+def complete_address(text: str, earlier: Sequence[str]) -> str:
+    """Like `clean_address`, but also takes the short forms of a list of servers.
+
+    A host alone has `DEFAULT_PORT`. A port alone has the host of the last of the `earlier`
+    addresses, as in `db:7001,7002`, or else `DEFAULT_HOST`.
+    """
+    if is_bare_port(text):
+        host = earlier[-1].rpartition(":")[0] if earlier else DEFAULT_HOST
+        text = f"{host}:{text.removeprefix(':')}"
+    elif _is_bare_host(text):
+        text = f"{text}:{DEFAULT_PORT}"
+    return clean_address(text)
+
+
 def parse_resolvable_address(text: str) -> Address:
     """Like `parse_address`, but also refuses host names that are malformed.
 
@@ -181,17 +214,29 @@ def split_addresses(text: str) -> list[str]:
 
 
 def address_texts(servers: str | Iterable[str]) -> list[str]:
-    """Splits one list of addresses or several; raises `TypeError` for anything but strings."""
+    """Splits one list of addresses or several.
+
+    Raises:
+        ValueError: the list holds an option. The error repeats nothing, since it may be a password.
+        TypeError: one of the lists is not a string.
+    """
     parts: list[str] = []
     for text in [servers] if isinstance(servers, str) else servers:
         if not isinstance(text, str):
             raise TypeError(f"a server address is a str, not {type(text).__name__}; {_FORM}")
         parts += [part.strip(_BLANKS_AND_QUOTES) for part in re.split(r"[\s,;]", text)]
+    if any(_OPTION.search(part) for part in parts):
+        raise ValueError(
+            "bad server address: the list holds an option such as password=..., which does not "
+            f"belong there; give a password separately, and {_FORM}"
+        )
     return [part for part in parts if part]
 
 
 def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
     """Parses the addresses of a cluster's nodes: one string with a list, or several strings.
+
+    `complete_address` describes the short forms.
 
     Returns:
         The addresses as `HOST:PORT`, in the order given and without repetitions.
@@ -200,10 +245,12 @@ def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
         ValueError: one of them is not an address, or there is none.
         TypeError: one of them is not a string.
     """
-    addresses = dict.fromkeys(map(clean_address, address_texts(servers)))
+    addresses: list[str] = []
+    for text in address_texts(servers):
+        addresses.append(complete_address(text, addresses))
     if not addresses:
         raise ValueError(f"no server address given: {_FORM}")
-    return tuple(addresses)
+    return tuple(dict.fromkeys(addresses))
 
 
 def unix_address(path: str) -> str:

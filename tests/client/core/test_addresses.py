@@ -2,6 +2,7 @@ import re
 
 import pytest
 
+from quorate.client.core.urls import parse_urls
 from quorate.protocol.addresses import clean_address, parse_address, parse_servers
 
 
@@ -100,8 +101,23 @@ def test_missing_servers_are_refused(servers):
 
 
 def test_bad_one_of_several_is_named():
-    with pytest.raises(ValueError, match=r"address '7002': the host is missing; write .*0.1:7002"):
-        parse_servers("127.0.0.1:7001,7002")
+    with pytest.raises(ValueError, match=r"address '127.0.0.1:70002': '70002' is not a port"):
+        parse_servers("127.0.0.1:7001,70002")
+
+
+@pytest.mark.parametrize(
+    ("typed", "servers"),
+    [
+        ("localhost", "localhost:7001"),
+        ("7002", "127.0.0.1:7002"),
+        (":7002,7003", "127.0.0.1:7002 127.0.0.1:7003"),
+        ("db-1.example.org,10.0.0.2", "db-1.example.org:7001 10.0.0.2:7001"),
+        ("redis://db:1/0,2", "db:1 db:2"),
+        ("[::1],7002", "[::1]:7001 [::1]:7002"),
+    ],
+)
+def test_short_forms(typed, servers):
+    assert parse_servers(typed) == parse_urls(typed).servers == tuple(servers.split())
 
 
 def test_address_of_wrong_type():

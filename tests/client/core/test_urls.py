@@ -28,6 +28,8 @@ def test_tls_and_login_hold_for_all_servers(text, has_tls, username, password):
         *("redis://app:secret,secret@a:1", "redis://app:x@secret secret;x@a:1"),
         *("redis://secret@a:1", "app:secret@a:1", "rediss://a:1?password=secret"),
         "redis://:secret@a:1,redis://:secret2@b:1",
+        *("a:1,password=secret", "a:1;Password = secret", "a:1,password=x@secret,secret:1"),
+        "redis://a:1?password=x@secret",
     ],
 )
 def test_no_error_shows_the_password(text):

@@ -26,7 +26,7 @@ OperationResult = TypeVar("OperationResult")
 class AsyncClerk(BaseClerk[Async]):
     """An asyncio client of a cluster. Reads are linearizable; writes are executed at most once.
 
-        async with AsyncClerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
+        async with AsyncClerk("db1:7001,db2:7001,db3:7001") as clerk:
             await clerk.put("greeting", "hello", timeout=5)
             await clerk.get("greeting")  # b"hello"
 

@@ -23,6 +23,7 @@ from typing import (
 from quorate.client.clerk.handles.modes import Async, Blocking, Mode_co
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.connection.access import Access, FilePath, access_to
+from quorate.client.connection.environment import default_access, default_urls
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.script_run import ScriptResult, run_script
@@ -87,7 +88,7 @@ class BaseClerk(HandleSource[Mode_co]):
 
     def __init__(
         self,
-        servers: str | Iterable[str],
+        servers: str | Iterable[str] | None = None,
         *,
         username: str | bytes | None = None,
         password: str | bytes | None = None,
@@ -97,8 +98,12 @@ class BaseClerk(HandleSource[Mode_co]):
         key: FilePath | None = None,
         settings: ClerkSettings | None = None,
     ) -> None:
-        urls = parse_urls(servers)
-        access = access_to(urls, username, password, tls, (ca, cert, key))
+        if servers is None:
+            urls = default_urls()
+            access = default_access(urls, username, password, tls, (ca, cert, key))
+        else:
+            urls = parse_urls(servers)
+            access = access_to(urls, username, password, tls, (ca, cert, key))
         self._start(urls.servers, access, settings or ClerkSettings())
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:

@@ -23,7 +23,7 @@ OperationResult = TypeVar("OperationResult")
 class Clerk(BaseClerk[Blocking]):
     """A blocking client of a cluster. Reads are linearizable; writes are executed at most once.
 
-        with Clerk("127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003") as clerk:
+        with Clerk("db1:7001,db2:7001,db3:7001") as clerk:
             clerk.put("greeting", "hello", timeout=5)
             clerk.get("greeting")  # b"hello"
 
@@ -48,7 +48,9 @@ class Clerk(BaseClerk[Blocking]):
     Args:
         servers: addresses of nodes of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
             strings `"HOST:PORT"`. Some of them are enough, because the Clerk learns the others from
-            them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login.
+            them. `rediss://USER:PASSWORD@HOST:PORT` asks for TLS and a login. By default those in
+            `QUORATE_SERVERS`, else the nodes of `quorate up`; the command line's variables for the
+            login and TLS then stand in for missing arguments.
         username: the user to log in as; `default` if there is only a password.
         password: that user's password.
         tls: True for TLS, or a context of your own. `ca` and `cert` imply it.

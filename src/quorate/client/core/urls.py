@@ -8,7 +8,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from urllib.parse import unquote_to_bytes
 
-from quorate.protocol.addresses import TLS_SCHEMES, address_texts, clean_address, parse_servers
+from quorate.protocol.addresses import (
+    TLS_SCHEMES,
+    address_texts,
+    clean_address,
+    complete_address,
+    parse_servers,
+)
 
 _URL = re.compile(r"(?P<scheme>\w+)://(?:(?P<user>[^:]*):(?P<password>.*)@)?(?P<rest>[^@]*)")
 _BAD_LOGIN = (
@@ -30,7 +36,8 @@ class Urls:
 def parse_urls(servers: str | Iterable[str]) -> Urls:
     """Parses addresses like `parse_servers`, but also accepts URLs with TLS or a login."""
     texts = address_texts(servers)
-    addresses, logins, has_tls = [], set(), False
+    addresses: list[str] = []
+    logins, has_tls = set(), False
     for position, text in enumerate(texts):
         plain = text
         if url := _URL.fullmatch(text):
@@ -40,7 +47,7 @@ def parse_urls(servers: str | Iterable[str]) -> Urls:
             if url["user"] is not None:
                 logins.add((_decode(url["user"]), _decode(url["password"])))
         try:
-            addresses.append(clean_address(plain))
+            addresses.append(clean_address(plain) if url else complete_address(plain, addresses))
         except ValueError:
             if any("@" in later for later in (plain, *texts[position + 1 :])):
                 raise ValueError(_BAD_LOGIN) from None

@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Self, cast
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.protocol.addresses import address_texts, parse_servers
+from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 
 RETRY_TIMEOUT_S = 30.0
 SOCKET_TIMEOUT_S = 5.0
@@ -99,6 +99,8 @@ def cluster_of(options: dict[str, Any]) -> KnownCluster:
 
 
 def _with_port(host: str, port: int) -> str:
+    if is_bare_port(host):
+        return host
     if ":" not in host or host.endswith("]"):
         return f"{host}:{port}"
     is_bare_ipv6 = host.count(":") > 1 and not {"[", "/"} & set(host)
