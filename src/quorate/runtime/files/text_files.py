@@ -68,7 +68,7 @@ def text_lines(file: BinaryIO) -> Iterator[str]:
 def _split(file: BinaryIO) -> Iterator[str]:
     chunk = file.read(4)
     # Bytes that are not UTF-8 become surrogates, so that `text_lines` can name their line.
-    encoding = _encoding_of(chunk)
+    encoding = encoding_of(chunk)
     decoder = codecs.getincrementaldecoder(encoding)("surrogateescape")
     text = io.IncrementalNewlineDecoder(decoder, translate=True)
     number, rest = 1, ""
@@ -89,7 +89,8 @@ def _split(file: BinaryIO) -> Iterator[str]:
         yield rest
 
 
-def _encoding_of(beginning: bytes) -> str:
+def encoding_of(beginning: bytes) -> str:
+    """Returns the encoding of a text file that begins with these bytes, at least four."""
     for mark, encoding in _MARKS:
         if beginning.startswith(mark):
             return encoding

@@ -1,0 +1,280 @@
+"""Reads compressed files, tar files and zip files as streams, also from a pipe.
+
+Python decompresses gzip, bzip2 and xz. It has no zstd before 3.14 and no lz4, so their programs
+decompress those.
+"""
+
+import contextlib
+import io
+import os
+import select
+import shutil
+import subprocess
+import time
+import zlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO, Any, NamedTuple
+
+from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
+
+COMPRESSIONS = frozenset({FileKind.GZIP, FileKind.BZIP2, FileKind.XZ, FileKind.ZSTD, FileKind.LZ4})
+CONTAINERS = frozenset({FileKind.TAR, FileKind.BACKUP, FileKind.ZIP})
+"""The kinds that `members_of` reads."""
+MAX_COMPRESSIONS = 4
+"""The most layers of compression that are removed. A download can add one to a compressed file."""
+_CHUNK_BYTES = 256 * 1024
+
+
+class UnpackError(ValueError):
+    """A file cannot be unpacked. The message calls the file "it", and says what to do."""
+
+
+class Unpacked(NamedTuple):
+    """The content of a file.
+
+    Attributes:
+        stream: the bytes from the first one on; the file itself if that is seekable and not
+            compressed. Reading raises `UnpackError`; checksums are verified at the end.
+        kind: the kind of those bytes.
+        compressions: the layers that were removed, the outermost first.
+    """
+
+    stream: IO[bytes]
+    kind: FileKind
+    compressions: tuple[FileKind, ...]
+
+    def describe(self) -> str:
+        """Returns the words that follow "it is", with the command that takes such a file."""
+        return self.kind.describe(self.compressions)
+
+
+class PackedFile(NamedTuple):
+    """A regular file within a tar or zip file.
+
+    Attributes:
+        name: its path as it was stored, which may be absolute or contain `..`.
+        stream: its bytes, until the next file is taken. Reading raises `UnpackError`.
+        modified_s: the Unix time of its last change.
+    """
+
+    name: str
+    stream: IO[bytes]
+    modified_s: float
+
+
+@contextlib.contextmanager
+def unpacked(file: IO[bytes]) -> Iterator[Unpacked]:
+    """Yields the content of a file or pipe, without its compression. The file stays open.
+
+    Raises:
+        UnpackError: it is damaged or cut off, or the program for its compression is missing.
+        OSError: it cannot be read.
+    """
+    with contextlib.ExitStack() as stack:
+        kind, stream = _recognise(file)
+        compressions: list[FileKind] = []
+        while kind in COMPRESSIONS and len(compressions) < MAX_COMPRESSIONS:
+            compressions.append(kind)
+            kind, stream = _recognise(stack.enter_context(_decompressed(stream, kind)))
+        yield Unpacked(stream, kind, tuple(compressions))
+
+
+def describe_file(path: Path) -> str:
+    """Returns the words that follow "it is" for a regular file. Raises `OSError`."""
+    with path.open("rb") as file:
+        try:
+            with unpacked(file) as content:
+                return content.describe()
+        except UnpackError:
+            file.seek(0)
+            return kind_of(file.read(HEAD_BYTES)).describe()
+
+
+def members_of(content: Unpacked) -> Iterator[PackedFile]:
+    """Yields the regular files in one of the `CONTAINERS`, and reads it to its end.
+
+    Raises:
+        UnpackError: it is damaged or cut off, or a zip file that is encrypted or not seekable.
+    """
+    if content.kind is FileKind.ZIP:
+        return _zip_members(content.stream)
+    return _tar_members(content.stream)
+
+
+class _Reader(io.RawIOBase):
+    """Makes a stream of a function that returns up to a number of bytes."""
+
+    def __init__(self, read: Callable[[int], bytes]) -> None:
+        self._read = read
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - Python 3.11 has no type for it
+        data = self._read(min(len(buffer), _CHUNK_BYTES))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+def _recognise(file: IO[bytes]) -> tuple[FileKind, IO[bytes]]:
+    """Returns the kind, and a stream that begins where the file stood."""
+    head = file.read(HEAD_BYTES)
+    if file.seekable():
+        file.seek(-len(head), io.SEEK_CUR)
+        return kind_of(head), file
+    peeked = io.BytesIO(head)
+    return kind_of(head), io.BufferedReader(_Reader(lambda n: peeked.read(n) or file.read(n)))
+
+
+def _damaged(name: str, reason: object) -> UnpackError:
+    return UnpackError(f"its {name} data is damaged or cut off ({reason}): copy it again")
+
+
+@contextlib.contextmanager
+def _reporting_damage(name: str, *errors: type[Exception]) -> Iterator[None]:
+    try:
+        yield
+    except UnpackError:
+        raise
+    except (OSError, EOFError, zlib.error, *errors) as error:
+        if isinstance(error, OSError) and error.errno is not None:  # gzip and bz2 set none
+            raise
+        raise _damaged(name, str(error) or "it ends too early") from None
+
+
+def _checked(read: Callable[[int], bytes], name: str, *errors: type[Exception]) -> IO[bytes]:
+    """Returns a stream that raises `UnpackError` in place of a library's errors."""
+
+    def read_checked(size: int) -> bytes:
+        with _reporting_damage(name, *errors):
+            return read(size)
+
+    return io.BufferedReader(_Reader(read_checked), _CHUNK_BYTES)
+
+
+@contextlib.contextmanager
+def _decompressed(stream: IO[bytes], kind: FileKind) -> Iterator[IO[bytes]]:
+    # Imported late: Python can be built without bz2 and lzma, and most commands need neither.
+    name = kind.name.lower()
+    if kind is FileKind.GZIP:
+        import gzip  # noqa: PLC0415
+
+        with gzip.GzipFile(fileobj=stream, mode="rb") as gz:
+            yield _checked(gz.read1, name)
+    elif kind is FileKind.BZIP2:
+        import bz2  # noqa: PLC0415
+
+        with bz2.BZ2File(stream) as bzip2:
+            yield _checked(bzip2.read1, name)
+    elif kind is FileKind.XZ:
+        import lzma  # noqa: PLC0415
+
+        with lzma.LZMAFile(stream) as xz:
+            yield _checked(xz.read1, name, lzma.LZMAError)
+    else:
+        with contextlib.closing(_Decompressor(name, stream)) as program:
+            yield io.BufferedReader(_Reader(program.read), _CHUNK_BYTES)
+
+
+class _Decompressor:
+    """The program `zstd` or `lz4`, which is fed while its output is read."""
+
+    def __init__(self, name: str, source: IO[bytes]) -> None:
+        program = shutil.which(name)
+        if program is None:
+            raise UnpackError(
+                f"it is compressed with {name}, and the program `{name}` is not installed: install "
+                "it, or unpack the file on another machine"
+            )
+        options = ["--long=31"] if name == "zstd" else []  # accepts every window size
+        pipe = subprocess.PIPE
+        self._process = subprocess.Popen(  # noqa: S603 - fixed arguments
+            [program, "-d", "-c", *options], stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0
+        )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._input, self._output = self._process.stdin, self._process.stdout
+        os.set_blocking(self._input.fileno(), False)
+        self._name = name
+        self._source = source
+        self._unsent = memoryview(b"")
+
+    def read(self, size: int) -> bytes:
+        while not self._input.closed and not self._await_output():
+            self._feed()
+        if data := self._output.read(size):
+            return data
+        assert self._process.stderr is not None
+        complaint = self._process.stderr.read().decode(errors="replace")
+        if status := self._process.wait():
+            raise _damaged(self._name, complaint.strip().rpartition(": ")[2] or f"status {status}")
+        return b""
+
+    def close(self) -> None:
+        with self._process:  # closes its pipes, and waits for it
+            self._process.kill()
+
+    def _await_output(self) -> bool:
+        """Waits for output or for room for input, and returns whether there is output."""
+        poll = select.poll()
+        poll.register(self._input, select.POLLOUT)
+        poll.register(self._output, select.POLLIN)
+        return self._output.fileno() in dict(poll.poll())
+
+    def _feed(self) -> None:
+        self._unsent = self._unsent or memoryview(self._source.read(_CHUNK_BYTES))
+        with contextlib.suppress(BrokenPipeError):  # the program has ended: its status says why
+            if self._unsent:
+                self._unsent = self._unsent[self._input.write(self._unsent) or 0 :]
+                return
+        self._input.close()
+
+
+def _tar_members(stream: IO[bytes]) -> Iterator[PackedFile]:
+    import tarfile  # noqa: PLC0415 - slow to import
+
+    class StrictHeader(tarfile.TarInfo):
+        """`tarfile` takes a damaged or missing header for the end, and so would lose files."""
+
+        @classmethod
+        def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> "StrictHeader":
+            try:
+                return super().frombuf(buf, encoding, errors)
+            except tarfile.HeaderError as error:
+                if buf == bytes(tarfile.BLOCKSIZE):
+                    raise
+                raise _damaged("tar", error if buf else "it ends too early") from None
+
+    malformed = (tarfile.TarError, ValueError, IndexError, OverflowError, RecursionError)
+    with (
+        _reporting_damage("tar", *malformed),
+        tarfile.open(fileobj=stream, mode="r|", tarinfo=StrictHeader) as tar,
+    ):
+        for member in tar:
+            if member.isreg() and (file := tar.extractfile(member)) is not None:
+                yield PackedFile(member.name, _checked(file.read, "tar", *malformed), member.mtime)
+    while stream.read(_CHUNK_BYTES):  # up to the checksum of the compression
+        pass
+
+
+def _zip_members(stream: IO[bytes]) -> Iterator[PackedFile]:
+    import zipfile  # noqa: PLC0415 - slow to import
+
+    if not stream.seekable():
+        raise UnpackError("it is a zip file, which has its index at its end: give it as a file")
+    malformed = (zipfile.BadZipFile, ValueError, OverflowError)
+    try:
+        with _reporting_damage("zip", *malformed), zipfile.ZipFile(stream) as packed:
+            for member in packed.infolist():
+                if member.flag_bits & 1:
+                    raise UnpackError("it is a zip file with a password: unpack it with `unzip`")
+                if not member.is_dir():
+                    modified_s = time.mktime((*member.date_time, 0, 0, -1))
+                    with packed.open(member) as file:
+                        checked = _checked(file.read, "zip", *malformed)
+                        yield PackedFile(member.filename, checked, modified_s)
+    except NotImplementedError:
+        raise UnpackError(
+            "it is a zip file with a compression that Python lacks: unpack it with `unzip`"
+        ) from None

@@ -1,0 +1,141 @@
+"""Files are recognised by their content, and unpacked."""
+
+import bz2
+import gzip
+import io
+import lzma
+import random
+import shutil
+import subprocess
+import tarfile
+import zipfile
+
+import pytest
+
+from quorate.runtime.files.kinds import FileKind, kind_of
+from quorate.runtime.files.unpacking import UnpackError, describe_file, members_of, unpacked
+from quorate.storage.wal import empty_segment
+
+RDB = b"REDIS0011" + random.Random(1).randbytes(300_000)
+
+
+class Pipe(io.BytesIO):
+    def seekable(self):
+        return False
+
+
+def by_program(name):
+    def compress(data):
+        if shutil.which(name) is None:
+            pytest.skip(f"{name} is not installed")
+        return subprocess.run([name, "-c"], input=data, capture_output=True, check=True).stdout
+
+    return compress
+
+
+COMPRESSORS = {
+    FileKind.GZIP: gzip.compress,
+    FileKind.BZIP2: bz2.compress,
+    FileKind.XZ: lambda data: lzma.compress(data, preset=0),
+    FileKind.ZSTD: by_program("zstd"),
+    FileKind.LZ4: by_program("lz4"),
+}
+
+
+def tar_of(files):
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for name, data in files.items():
+            header = tarfile.TarInfo(name)
+            header.size = len(data)
+            tar.addfile(header, io.BytesIO(data))
+    return packed.getvalue()
+
+
+def zip_of(files):
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in files.items():
+            archive.writestr(name, data)
+    return packed.getvalue()
+
+
+def files_in(file):
+    with unpacked(file) as content:
+        return {member.name: member.stream.read() for member in members_of(content)}
+
+
+HEADS = [
+    (b"", FileKind.EMPTY),
+    (bytes(600), FileKind.ZEROS),
+    (b"VALKEY080", FileKind.RDB),
+    (b"#TS:17\r\n*2\r\n$6\r\nSELECT", FileKind.AOF),
+    (b"file appendonly.aof.1.base.rdb seq 1 type b\n", FileKind.AOF_MANIFEST),
+    ('{"export":"begin","version":1}\r\n'.encode("utf-16"), FileKind.EXPORT),
+    (b'{"key": "a"}\r\n{"key": "b"}', FileKind.JSON_LINES),
+    (b'[\n {"key": "a"}]', FileKind.JSON),
+    (tar_of({"0000000000000007-00000001.snapshot": b""}), FileKind.BACKUP),
+    (tar_of({"REDIS0011": b""}), FileKind.TAR),
+    (empty_segment(), FileKind.LOG),
+    (b"\x8c\x0d\x04\x09\x03\x02", FileKind.GPG),
+    (b"\x85\x01\x8c\x03\xaa", FileKind.GPG),
+    (b"-----BEGIN PGP MESSAGE-----\n", FileKind.GPG),
+    (b"age-encryption.org/v1\n", FileKind.AGE),
+    (b"Salted__\x01", FileKind.OPENSSL),
+    (b"-----BEGIN CERTIFICATE-----\n", FileKind.PEM),
+    (b"\n<!DOCTYPE html>", FileKind.HTML),
+    (b'<?xml version="1.0"?>\n<Error><Code>AccessDenied', FileKind.XML),
+    (b"version https://git-lfs.github.com/spec/v1\n", FileKind.LFS_POINTER),
+    ("id = 1".encode("utf-16"), FileKind.WIDE_TEXT),
+    ("[café]\n".encode("latin-1"), FileKind.TEXT),
+    (b"REDIS_URL=redis://cache\n", FileKind.TEXT),
+    (b"\x7fELF\x02\x01", FileKind.BINARY),
+]
+
+
+@pytest.mark.parametrize(("head", "kind"), HEADS, ids=[kind.name for _, kind in HEADS])
+def test_file_is_recognised_by_its_first_bytes(head, kind):
+    assert kind_of(head) is kind
+
+
+@pytest.mark.parametrize("kind", COMPRESSORS)
+def test_compressed_pipe_is_read_and_a_cut_is_noticed(kind):
+    data = COMPRESSORS[kind](RDB)
+    with unpacked(Pipe(data)) as content:
+        assert (content.kind, content.compressions) == (FileKind.RDB, (kind,))
+        assert content.stream.read() == RDB
+    with (
+        pytest.raises(UnpackError, match=f"its {kind.name.lower()} data is damaged or cut off"),
+        unpacked(io.BytesIO(data[:-3])) as content,
+    ):
+        content.stream.read()
+
+
+def test_missing_program_is_named(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(UnpackError, match="`zstd` is not"), unpacked(Pipe(b"\x28\xb5\x2f\xfd")):
+        pass
+
+
+def test_description_names_the_content_and_the_command(tmp_path):
+    (tmp_path / "file").write_bytes(gzip.compress(b"REDIS0011"))
+    assert describe_file(tmp_path / "file") == (
+        "an RDB file of Redis, compressed with gzip: `quorate import` reads it"
+    )
+
+
+def test_files_in_tar_and_zip_are_read():
+    files = {"data/dump.rdb": RDB, "empty": b""}
+    assert files_in(Pipe(gzip.compress(tar_of(files), 1))) == files
+    assert files_in(io.BytesIO(zip_of(files))) == files
+
+
+@pytest.mark.parametrize("size", [514, 1024, 1100, 1537])
+def test_tar_that_is_cut_off_anywhere_is_refused(size):
+    with pytest.raises(UnpackError, match="its tar data is damaged or cut off"):
+        files_in(Pipe(tar_of({"one": b"111", "two": b"222"})[:size]))
+
+
+def test_zip_that_is_cut_off_is_refused():
+    with pytest.raises(UnpackError, match="its zip data is damaged or cut off"):
+        files_in(io.BytesIO(zip_of({"one": b"111"})[:-9]))
