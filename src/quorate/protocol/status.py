@@ -135,6 +135,7 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
         lost_index: the index that it had reached before it lost objects; 0 if it has lost none, or
             the loss was acknowledged.
         gaps: the first and last index of each gap that was not acknowledged.
+        period_ms: the time between two writes of this node while it is the writer.
     """
 
     location: str
@@ -145,6 +146,7 @@ class ArchiveStatus(msgspec.Struct, frozen=True):
     failed_work: str = "log"
     lost_index: int = 0
     gaps: tuple[tuple[int, int], ...] = ()
+    period_ms: int = 1000
 
 
 class DiskStatus(msgspec.Struct, frozen=True, kw_only=True):

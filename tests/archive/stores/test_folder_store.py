@@ -1,5 +1,6 @@
 """What only the store in a folder does: modes, temporary files, empty folders, errors."""
 
+import errno
 import os
 import resource
 import subprocess
@@ -133,3 +134,24 @@ FolderStore(pathlib.Path(sys.argv[1])).put("object", ReadableBytes(bytes(20_000_
     )
     assert f"ArchiveError: cannot write {tmp_path}/object: File too large. Raise" in ended.stderr
     assert below(tmp_path) == []
+
+
+def test_file_that_another_machine_removes_from_nfs_is_gone(tmp_path, monkeypatch):
+    """Only NFS reports `ESTALE`, so the test has to stand in for the system call."""
+    store = FolderStore(tmp_path)
+    store.put("a/1", DATA)
+    store.put("a/2", DATA)
+    stat, stale_paths = os.stat, [f"{tmp_path}/a/1"]
+
+    def stat_on_nfs(path, **options):
+        if path not in stale_paths:
+            return stat(path, **options)
+        stale_paths.remove(path)
+        (tmp_path / "a/1").unlink(missing_ok=True)
+        raise OSError(errno.ESTALE, os.strerror(errno.ESTALE))
+
+    monkeypatch.setattr(os, "stat", stat_on_nfs)
+    assert list(store.objects("a/")) == [("a/2", 4)]
+    stale_paths += [f"{tmp_path}/a/2"] * 2
+    with pytest.raises(ArchiveError, match="mount it again"):
+        list(store.objects("a/"))

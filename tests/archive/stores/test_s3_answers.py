@@ -11,8 +11,10 @@ import pytest
 from tests.archive.stores.s3_server import set_variables, variables_for
 
 from quorate.archive.object_store import ArchiveError
-from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.stores.location import open_store
+from quorate.runtime.stores.retries import Patience
+from quorate.runtime.stores.s3 import PART_BYTES
 from quorate.runtime.stores.s3_client import content_md5
 from quorate.storage.readables import ReadableBytes
 
@@ -25,18 +27,22 @@ ETAG = {"ETag": '"1"'}
 class Handler(BaseHTTPRequestHandler):
     """Gives the server's answers in turn, and the last one from then on."""
 
+    protocol_version = "HTTP/1.1"  # for `100 Continue`
+
     def answer(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.requests.append((self.path, self.headers, body))
         answers = self.server.answers
         status, headers, content = answers.pop(0) if len(answers) > 1 else answers[0]
         self.send_response(status)
-        for name, value in ({"Content-Length": len(content)} | headers).items():
+        for name, value in (
+            {"Content-Length": len(content), "Connection": "close"} | headers
+        ).items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(content)
 
-    do_GET = do_HEAD = do_PUT = do_POST = answer  # noqa: N815 - the names of http.server
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = answer  # noqa: N815 - the names of http.server
 
     def log_message(self, *_):
         pass
@@ -129,6 +135,55 @@ def test_body_that_breaks_off_is_fetched_again(server, store):
     assert store.read("a/b") == b"data"
     with pytest.raises(ArchiveError, match="broke off"):
         store.read("a/b")
+
+
+BUSY = error(503, "SlowDown", "Wait.")
+
+
+def test_patient_store_outlasts_a_busy_server_and_says_so(server):
+    lines = []
+    store = open_store("s3://bucket", Patience(timeout_s=600, report=lines.append))
+    server.answers = [listing("a/1", end=MORE), BUSY, (502, {}, b""), BUSY, listing("a/2")]
+    assert [each.name for each in store.objects("a/")] == ["a/1", "a/2"]
+    assert lines[0].startswith("trying again for ")
+    assert "cannot list s3://bucket/a: " in lines[0]
+    server.answers, server.requests = [error(403, "AccessDenied", "No.")], []
+    with pytest.raises(ArchiveError, match="denies access"):
+        store.read("a/1")
+    assert len(server.requests) == 1
+
+
+def test_address_that_has_never_answered_gets_less_patience(monkeypatch):
+    set_variables(monkeypatch, variables_for(f"http://{LOOPBACK}:{free_ports(1)[0]}"))
+    with pytest.raises(ArchiveError, match="cannot be reached"):
+        open_store("s3://bucket", Patience(timeout_s=600)).folders()
+
+
+@pytest.mark.parametrize(("text", "attempts"), [("1", 1), ("3\n", 3), ("many", 0), ("0", 0)])
+def test_limit_of_the_operator_replaces_the_patience(server, monkeypatch, text, attempts):
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", text)
+    server.answers = [BUSY]
+    with pytest.raises(ArchiveError, match="overloaded" if attempts else "AWS_MAX_ATTEMPTS"):
+        open_store("s3://bucket", Patience(timeout_s=600)).read("a/b")
+    assert len(server.requests) == attempts
+
+
+def test_part_that_fails_twice_does_not_discard_the_upload(server, store):
+    created = (200, {}, b"<Result><UploadId>u</UploadId></Result>")
+    completed = (200, {}, b"<Result><ETag>1</ETag></Result>")
+    late_failure = error(200, "InternalError", "S3 sends the status before it joins the parts.")
+    part = (200, ETAG, b"")
+    server.answers = [created, part, BUSY, BUSY, part, late_failure, completed]
+    store.put("a/b", ReadableBytes(bytes(PART_BYTES + 1)))
+    assert [len(body) for _, _, body in server.requests[1:5]] == [PART_BYTES, 1, 1, 1]
+
+
+def test_bucket_that_keeps_versions_is_reported_once(server, store, caplog):
+    marker = b"<Deleted><Key>a/b</Key><DeleteMarker>true</DeleteMarker></Deleted>"
+    server.answers = [(200, {}, b"<DeleteResult>%b</DeleteResult>" % marker)]
+    store.remove(["a/b"])
+    store.remove(["a/b"])
+    assert ["keeps versions" in line for line in caplog.messages] == [True]
 
 
 def test_versions_are_not_mixed_by_a_server_without_conditions(server, store):

@@ -36,6 +36,7 @@ from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
+from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig
 from quorate.server.errors import StartError
 from quorate.server.healing import run_healable
@@ -337,6 +338,14 @@ class _ServeCommand(click.Command):
     envvar="QUORATE_ARCHIVE_KEEP_DAYS",
     help="Remove from the archive what only older points in time need. By default "
     "nothing is removed.",
+)
+@click.option(
+    "--archive-period-s",
+    type=Seconds(0.1, 3600),
+    default=DEFAULT_PERIOD_S,
+    envvar="QUORATE_ARCHIVE_PERIOD_S",
+    help="The time between two writes to the archive. A longer one saves requests, and the archive "
+    "lacks that much if all nodes are lost. Use the same value on all nodes.",
 )
 @click.option(
     "--log-format",

@@ -84,6 +84,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     archive: str | None
     archive_hold: int
     archive_keep_days: int | None
+    archive_period_s: float
     preview_level: bool
     enable_debug_command: bool
 
@@ -389,4 +390,5 @@ def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
         store=store,
         hold_bytes=options.archive_hold,
         keep_ms=None if days is None else days * 86_400_000,
+        period_s=options.archive_period_s,
     )

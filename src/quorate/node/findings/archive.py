@@ -14,6 +14,7 @@ ACKNOWLEDGEABLE = (BEGUN_ANEW, GAP, STOPPED)
 """Findings that survive a restart and may never clear, until `quorate acknowledge` is run."""
 
 MAX_LAG_MS = 60_000
+"""At the default period of one second."""
 
 
 @ARCHIVE.finding(
@@ -36,14 +37,15 @@ def _failing(status: NodeStatus) -> Iterator[Occurrence]:
 @ARCHIVE.finding(
     "archive-behind",
     "warning",
-    cause="the archive lacks the writes of more than a minute",
+    cause="the archive lacks the writes of more than a minute plus twice `--archive-period-s`",
     action="unless a snapshot is being copied, the store is too slow or hangs: check it",
 )
 def _behind(status: NodeStatus) -> Iterator[Occurrence]:
     archive = status.archive
     if archive is None or (archive.trouble and archive.failed_work == "log"):
         return
-    if archive.lag_ms > MAX_LAG_MS:
+    # A node that stands by learns of a write up to two periods later.
+    if archive.lag_ms > MAX_LAG_MS + 2 * max(0, archive.period_ms - 1000):
         yield Occurrence(
             f"the archive {archive.location} lacks the last {archive.lag_ms // 1000} s"
         )

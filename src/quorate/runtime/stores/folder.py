@@ -3,6 +3,9 @@
 An object is a file. It is written under a temporary name, synced, and renamed. Temporary files are
 kept in the top folder of the object's name (`one/` for `one/two/three`): that folder has few
 entries, so the files that a crash has left are found without a walk through the whole store.
+
+NFS reports `ESTALE`, not `ENOENT`, for a file or folder that another machine removes while it is in
+use here. A second attempt looks the path up again, and tells that from a share that is gone.
 """
 
 import contextlib
@@ -10,8 +13,10 @@ import errno
 import os
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from quorate.archive.object_store import ArchiveError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
@@ -19,6 +24,9 @@ from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
 from quorate.storage.disk import Readable
+
+PathT = TypeVar("PathT", str, Path)
+ResultT = TypeVar("ResultT")
 
 ABANDONED_AFTER_S = 3600
 """A temporary file that has not changed for this long is removed. If its writer still runs, that
@@ -63,7 +71,7 @@ class FolderStore:
         # Random, because the ids of processes repeat among machines and containers.
         temporary = top / f"{_TEMPORARY}{secrets.token_hex(16)}"
         with _translated("write", path):
-            descriptor = _create(temporary)
+            descriptor = _again_if_stale(_create, temporary)
         try:
             try:
                 self._sweep_if_due(top, descriptor)
@@ -72,11 +80,11 @@ class FolderStore:
                 with _translated("write", path):
                     os.close(descriptor)
             with _translated("write", path):
-                _move(temporary, path)
+                _again_if_stale(partial(_move, temporary), path)
                 # All folders: another writer may have made one, and not have synced it yet.
                 for folder in path.parents[: name.count("/") + 1]:
                     with contextlib.suppress(FileNotFoundError):  # the object is removed already
-                        _sync_folder(folder)
+                        _again_if_stale(_sync_folder, folder)
         except BaseException:
             with contextlib.suppress(OSError):  # then a later sweep removes it
                 temporary.unlink()
@@ -86,7 +94,7 @@ class FolderStore:
         path = self._path_of(name)
         with _translated("read", path):
             try:
-                return path.read_bytes()
+                return _again_if_stale(Path.read_bytes, path)
             except (FileNotFoundError, IsADirectoryError):
                 return None
 
@@ -103,7 +111,7 @@ class FolderStore:
         for name in names:
             path = self._path_of(name)
             with _translated("remove", path), contextlib.suppress(IsADirectoryError):
-                path.unlink(missing_ok=True)
+                _again_if_stale(partial(Path.unlink, missing_ok=True), path)
             folders.update(path.parents[: name.count("/")])
         for folder in sorted(folders, reverse=True):  # each before its parent
             with contextlib.suppress(OSError):  # most are not empty
@@ -121,24 +129,15 @@ class FolderStore:
         path = self._root / folder
         with _translated("list", path):
             try:
-                entries = os.scandir(path)
+                return _again_if_stale(partial(_scan, folder, after), path)
             except FileNotFoundError:
                 return []
-            with entries:
-                return sorted(
-                    folder + entry.name + ("/" if entry.is_dir() else "")
-                    for entry in entries
-                    if f"{folder}{entry.name}0" > after  # "0" is the character after "/"
-                    # The folder may be the top of a disk, and only root can read `lost+found`.
-                    if is_name(entry.name) and entry.name != "lost+found"
-                    if entry.is_dir() or entry.is_file()
-                )
 
     def _size_of(self, name: str) -> int | None:
         """None for a file that was removed since its folder was read."""
         path = f"{self._root}/{name}"  # no `Path` and no `_translated`: this runs for each object
         try:
-            return os.stat(path).st_size  # noqa: PTH116 - `Path` is slow
+            return _again_if_stale(os.stat, path).st_size
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -177,7 +176,31 @@ class _OpenObject:
         try:
             return self._file.read_at(offset, length)
         except OSError as error:
+            if error.errno == errno.ESTALE and os.access(self._path.parent, os.F_OK):
+                text = f"cannot read {self._path}: it was removed or replaced while it was read"
+                raise ArchiveError(f"{text}. Try again") from error
             raise _archive_error("read", self._path, error) from error
+
+
+def _again_if_stale(operation: Callable[[PathT], ResultT], path: PathT) -> ResultT:
+    try:
+        return operation(path)
+    except OSError as error:
+        if error.errno != errno.ESTALE:
+            raise
+    return operation(path)
+
+
+def _scan(folder: str, after: str, path: Path) -> list[str]:
+    with os.scandir(path) as entries:
+        return sorted(
+            folder + entry.name + ("/" if entry.is_dir() else "")
+            for entry in entries
+            if f"{folder}{entry.name}0" > after  # "0" is the character after "/"
+            # The folder may be the top of a disk, and only root can read `lost+found`.
+            if is_name(entry.name) and entry.name != "lost+found"
+            if entry.is_dir() or entry.is_file()
+        )
 
 
 def _create(path: Path) -> int:

@@ -10,6 +10,7 @@ from urllib.parse import unquote
 from quorate.archive.object_store import ObjectStore
 from quorate.runtime.files.directory_names import directory_name_problem
 from quorate.runtime.stores.folder import FolderStore
+from quorate.runtime.stores.retries import NO_PATIENCE, Patience
 
 _S3_FORM = "s3://BUCKET/PREFIX"
 _ENDPOINT = "the address of a server other than that of AWS goes into AWS_ENDPOINT_URL"
@@ -21,10 +22,10 @@ _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
 """Wider than the rule of AWS for new buckets: old ones and other servers allow more."""
 
 
-def open_store(location: str) -> ObjectStore:
+def open_store(location: str, patience: Patience = NO_PATIENCE) -> ObjectStore:
     """Returns the store at a folder, a `file://` address, or `s3://BUCKET/PREFIX`.
 
-    It makes no request and no folder.
+    It makes no request and no folder. `patience` says how long requests wait for a busy bucket.
 
     Raises:
         ValueError: the location cannot be right, or needs a package that is not installed. The
@@ -36,7 +37,7 @@ def open_store(location: str) -> ObjectStore:
     if location.lower().startswith("file:/"):
         return _open_folder(_path_of_file_address(location))
     if address := _ADDRESS.fullmatch(location):
-        return _open_address(address[1].lower(), address[2].removeprefix("//"))
+        return _open_address(address[1].lower(), address[2].removeprefix("//"), patience)
     if _MISTYPED_S3.match(bare):
         raise ValueError(f"a bucket of S3 is written as {_S3_FORM}, with a colon and two slashes")
     if _OTHER_MACHINE.match(bare):
@@ -66,7 +67,7 @@ def _open_folder(name: str) -> ObjectStore:
     return FolderStore(Path(name))
 
 
-def _open_address(scheme: str, rest: str) -> ObjectStore:
+def _open_address(scheme: str, rest: str, patience: Patience) -> ObjectStore:
     if scheme in {"http", "https"}:
         raise ValueError(f"an archive is not given by a web address: write {_S3_FORM}; {_ENDPOINT}")
     if scheme != "s3":
@@ -86,7 +87,7 @@ def _open_address(scheme: str, rest: str) -> ObjectStore:
             f"s3:// needs the package boto3 ({error}): install Quorate with the extra s3, as with "
             "`pip install '.[s3]'` in its checkout, or add boto3 with the pip of its environment"
         ) from error
-    return S3Store(bucket, "".join(f"{part}/" for part in parts))
+    return S3Store(bucket, "".join(f"{part}/" for part in parts), patience)
 
 
 def _bucket_problem(bucket: str, path: str) -> str:

@@ -5,26 +5,35 @@ threads would keep a stopping process alive.
 """
 
 import contextlib
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-import urllib3.exceptions
-from botocore.exceptions import (
-    ClientError,
-    HTTPClientError,
-    IncompleteReadError,
-)
+from botocore.exceptions import ClientError
 
 from quorate.archive.object_store import ArchiveError, StoredObject
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
-from quorate.runtime.stores.s3_client import MAX_ATTEMPTS, Client, LazyClient, content_md5
-from quorate.runtime.stores.s3_errors import FAILURES, UnexpectedAnswerError, code_of, explained
+from quorate.runtime.stores.retries import Backoff, Patience, WaitReporter
+from quorate.runtime.stores.s3_client import Client, LazyClient, content_md5
+from quorate.runtime.stores.s3_errors import (
+    FAILURES,
+    UnexpectedAnswerError,
+    code_of,
+    explained,
+    is_temporary,
+)
 from quorate.storage.disk import Readable
+
+ResultT = TypeVar("ResultT")
+
+log = logging.getLogger("quorate")
 
 PART_BYTES = 8 * 1024 * 1024
 """A larger object is sent in parts of this size, one at a time; beyond 78 GiB they are larger."""
+UPLOAD_TIMEOUT_S = 60.0
+"""How long even a node repeats a part: a failure would discard all parts before it."""
 
 _RANGE_BYTES = 8 * 1024 * 1024
 """How much of an object is fetched at once, and kept."""
@@ -51,10 +60,14 @@ class _ObjectBytes(NamedTuple):
 class S3Store:
     """An `ObjectStore` below a prefix, which is empty or ends with a slash."""
 
-    def __init__(self, bucket: str, prefix: str) -> None:
+    def __init__(self, bucket: str, prefix: str, patience: Patience) -> None:
         self._bucket = bucket
         self._prefix = prefix
         self._client = LazyClient()
+        self._patience = patience
+        self._waits = WaitReporter(patience.report)
+        self._has_answered = False
+        self._has_reported_versions = False
 
     def location(self, name: str) -> str:
         return f"s3://{self._bucket}/{self._prefix}{name}".removesuffix("/")
@@ -96,111 +109,113 @@ class S3Store:
         if content.size > part_bytes:
             self._put_in_parts(name, parts)
             return
-        body = _body(next(parts, b""))
-        with self._request("write", name) as client:
-            _required(client.put_object(**self._key(name), **body), "ETag")
+        request = self._key(name) | _body(next(parts, b""))
+        self._request("write", name, lambda client: _required(client.put_object(**request), "ETag"))
 
     def read(self, name: str) -> bytes | None:
-        with self._request("read", name) as client:
-            try:
-                return _download(client, **self._key(name)).data
-            except ClientError as error:
-                if code_of(error) == "NoSuchKey":
-                    return None
-                raise
+        return self._request("read", name, partial(_read_whole, self._key(name)))
 
     @contextlib.contextmanager
     def open(self, name: str) -> Iterator[Readable]:
-        with self._request("read", name) as client:
-            try:
-                first = _download(client, **self._key(name), Range=_range(0, _FIRST_RANGE_BYTES))
-            except ClientError as error:
-                if code_of(error) != "InvalidRange":  # an empty object has no first byte
-                    raise
-                first = _ObjectBytes(b"", "", None)
-            size = len(first.data)
-            if first.content_range is not None:
-                size = int(first.content_range.rpartition("/")[2])
+        size, first = self._request("read", name, partial(_read_beginning, self._key(name)))
         yield _BufferedObject(size, first.data, partial(self._read_range, name, first.etag))
 
     def remove(self, names: Sequence[str]) -> None:
         for start in range(0, len(names), _MAX_REMOVED_AT_ONCE):
-            batch = names[start : start + _MAX_REMOVED_AT_ONCE]
-            keys = [{"Key": self._key(name)["Key"]} for name in batch]
-            with self._request("remove", batch[0]) as client:
-                answer = client.delete_objects(
-                    Bucket=self._bucket, Delete={"Objects": keys, "Quiet": True}
-                )
-            for failure in answer.get("Errors", ()):  # the request as a whole succeeds anyway
-                if failure.get("Code") != "NoSuchKey":
-                    name = failure.get("Key", "").removeprefix(self._prefix)
-                    error = ClientError({"Error": failure}, "DeleteObjects")
-                    raise self._archive_error("remove", name, error)
+            self._remove_at_once(names[start : start + _MAX_REMOVED_AT_ONCE])
+
+    def _remove_at_once(self, names: Sequence[str]) -> None:
+        keys = {"Objects": [{"Key": self._key(name)["Key"]} for name in names]}
+        answer = self._request(
+            "remove",
+            names[0],
+            lambda client: client.delete_objects(Bucket=self._bucket, Delete=keys),
+        )
+        for failure in answer.get("Errors", ()):  # the request as a whole succeeds anyway
+            if failure.get("Code") != "NoSuchKey":
+                name = failure.get("Key", "").removeprefix(self._prefix)
+                error = ClientError({"Error": failure}, "DeleteObjects")
+                raise self._archive_error("remove", name, error)
+        # The versions stay: they are the owner's protection against a node that removes too much.
+        is_versioned = any(each.get("DeleteMarker") for each in answer.get("Deleted", ()))
+        if is_versioned and not self._has_reported_versions:
+            self._has_reported_versions = True
+            log.warning(
+                "the bucket %s keeps versions, so removing old objects frees no space there unless "
+                "a lifecycle rule expires noncurrent versions and delete markers",
+                self._bucket,
+            )
 
     def _key(self, name: str) -> dict[str, str]:
         assert is_name(name), name
         return {"Bucket": self._bucket, "Key": self._prefix + name}
 
     def _pages(self, folder: str, **options: str) -> Iterator[dict[str, Any]]:
+        request = {"Bucket": self._bucket, "Prefix": self._prefix + folder, **options}
         while True:
-            with self._request("list", folder) as client:
-                page = client.list_objects_v2(
-                    Bucket=self._bucket, Prefix=self._prefix + folder, **options
-                )
-                # botocore reads the page of any web server as a listing without objects.
-                token = None
-                if _required(page, "IsTruncated"):
-                    token = _required(page, "NextContinuationToken")
-                    if not token or token == options.get("ContinuationToken"):
-                        raise UnexpectedAnswerError
+            page = self._request("list", folder, partial(_list_page, request))
             yield page
-            if token is None:
+            if not page["IsTruncated"]:
                 return
-            options["ContinuationToken"] = token
+            request["ContinuationToken"] = page["NextContinuationToken"]
 
     def _put_in_parts(self, name: str, parts: Iterator[bytes]) -> None:
-        with self._request("write", name) as client:
-            created = client.create_multipart_upload(**self._key(name))
-            upload = {**self._key(name), "UploadId": _required(created, "UploadId")}
+        key = self._key(name)
+        upload_id = self._request(
+            "write",
+            name,
+            lambda client: _required(client.create_multipart_upload(**key), "UploadId"),
+        )
+        upload = {**key, "UploadId": upload_id}
+        send = partial(self._request, "write", name, least_timeout_s=UPLOAD_TIMEOUT_S)
         try:
-            sent = []
-            for number, part in enumerate(parts, 1):
-                with self._request("write", name) as client:
-                    answer = client.upload_part(**upload, PartNumber=number, **_body(part))
-                    sent.append({"PartNumber": number, "ETag": _required(answer, "ETag")})
-            with self._request("write", name) as client:
-                answer = client.complete_multipart_upload(**upload, MultipartUpload={"Parts": sent})
-                _required(answer, "ETag")
+            sent = [
+                send(partial(_upload_part, upload, number, part))
+                for number, part in enumerate(parts, 1)
+            ]
+            send(partial(_complete_upload, upload, sent))
         except BaseException:
             with contextlib.suppress(*FAILURES):  # then the bucket's lifecycle rule removes them
-                client.abort_multipart_upload(**upload)
+                self._client.get().abort_multipart_upload(**upload)
             raise
 
     def _read_range(self, name: str, etag: str, start: int, end: int) -> bytes:
-        """Reads from the version `etag` only."""
-        replaced = ArchiveError(
-            f"cannot read {self.location(name)}: it was replaced while it was read. Try again"
+        data = self._request(
+            "read", name, partial(_read_version, self._key(name), etag, start, end)
         )
-        with self._request("read", name) as client:
-            try:
-                part = _download(client, **self._key(name), Range=_range(start, end), IfMatch=etag)
-            except ClientError as error:
-                if code_of(error) in {"PreconditionFailed", "InvalidRange"}:
-                    raise replaced from None
-                raise
-            if part.etag != etag:  # the server ignores the condition
-                raise replaced
-            if part.content_range is None or len(part.data) != end - start:
-                raise UnexpectedAnswerError
-            return part.data
+        if data is None:
+            raise ArchiveError(
+                f"cannot read {self.location(name)}: it was replaced while it was read. Try again"
+            )
+        return data
 
-    @contextlib.contextmanager
-    def _request(self, action: str, name: str) -> Iterator[Client]:
-        try:
-            yield self._client.get()
-        except FAILURES as error:
-            # Without its cause, whose text a stack trace would show, and which may hold a secret.
-            raise self._archive_error(action, name, error) from None
+    def _request(
+        self,
+        action: str,
+        name: str,
+        attempt: Callable[[Client], ResultT],
+        *,
+        least_timeout_s: float = 0.0,
+    ) -> ResultT:
+        """Makes a request, and repeats it while the server is busy or absent."""
+        backoff, patience = Backoff(self._waits), self._patience
+        while True:
+            try:
+                result = attempt(self._client.get())
+            except FAILURES as error:
+                self._has_answered |= isinstance(error, ClientError)
+                failure = self._archive_error(action, name, error)
+                timeout_s = patience.timeout_s if self._has_answered else patience.first_contact_s
+                if not is_temporary(error) or not backoff.pause(
+                    str(failure),
+                    timeout_s=max(timeout_s, least_timeout_s),
+                    max_attempts=self._client.max_attempts,
+                ):
+                    # Without its cause, whose text a stack trace would show: it may hold a secret.
+                    raise failure from None
+            else:
+                self._has_answered = True
+                return result
 
     def _archive_error(self, action: str, name: str, error: Exception) -> ArchiveError:
         reason = explained(
@@ -223,19 +238,71 @@ def _required(answer: dict[str, Any], field: str) -> Any:  # noqa: ANN401 - boto
     return answer[field]
 
 
+def _list_page(request: dict[str, str], client: Client) -> dict[str, Any]:
+    page: dict[str, Any] = client.list_objects_v2(**request)
+    # botocore reads the page of any web server as a listing without objects.
+    if _required(page, "IsTruncated"):
+        token = _required(page, "NextContinuationToken")
+        if not token or token == request.get("ContinuationToken"):
+            raise UnexpectedAnswerError
+    return page
+
+
+def _upload_part(
+    upload: dict[str, str], number: int, part: bytes, client: Client
+) -> dict[str, object]:
+    answer = client.upload_part(**upload, PartNumber=number, **_body(part))
+    return {"PartNumber": number, "ETag": _required(answer, "ETag")}
+
+
+def _complete_upload(upload: dict[str, str], parts: Sequence[object], client: Client) -> None:
+    _required(client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}), "ETag")
+
+
+def _read_whole(key: dict[str, str], client: Client) -> bytes | None:
+    try:
+        return _download(client, **key).data
+    except ClientError as error:
+        if code_of(error) == "NoSuchKey":
+            return None
+        raise
+
+
+def _read_beginning(key: dict[str, str], client: Client) -> tuple[int, _ObjectBytes]:
+    """Returns the size of an object, and its first bytes."""
+    try:
+        first = _download(client, **key, Range=_range(0, _FIRST_RANGE_BYTES))
+    except ClientError as error:
+        if code_of(error) == "InvalidRange":  # an empty object has no first byte
+            return 0, _ObjectBytes(b"", "", None)
+        raise
+    if first.content_range is None:
+        return len(first.data), first
+    return int(first.content_range.rpartition("/")[2]), first
+
+
+def _read_version(
+    key: dict[str, str], etag: str, start: int, end: int, client: Client
+) -> bytes | None:
+    """Reads a range of the version `etag`; None if the object was replaced."""
+    try:
+        part = _download(client, **key, Range=_range(start, end), IfMatch=etag)
+    except ClientError as error:
+        if code_of(error) in {"PreconditionFailed", "InvalidRange"}:
+            return None
+        raise
+    if part.etag != etag:  # the server ignores the condition
+        return None
+    if part.content_range is None or len(part.data) != end - start:
+        raise UnexpectedAnswerError
+    return part.data
+
+
 def _download(client: Client, **request: str) -> _ObjectBytes:
-    """Repeats a request whose body breaks off; botocore repeats one only up to its headers."""
-    attempts = 0
-    while True:
-        attempts += 1
-        answer = client.get_object(**request)
-        with contextlib.closing(answer["Body"]) as body:
-            etag = _required(answer, "ETag")
-            try:
-                return _ObjectBytes(body.read(), etag, answer.get("ContentRange"))
-            except (HTTPClientError, IncompleteReadError, urllib3.exceptions.HTTPError):
-                if attempts == MAX_ATTEMPTS:
-                    raise
+    answer = client.get_object(**request)
+    with contextlib.closing(answer["Body"]) as body:
+        etag = _required(answer, "ETag")
+        return _ObjectBytes(body.read(), etag, answer.get("ContentRange"))
 
 
 class _BufferedObject:

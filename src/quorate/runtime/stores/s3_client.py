@@ -20,11 +20,11 @@ from botocore.config import Config
 from botocore.exceptions import NoCredentialsError
 from botocore.utils import parse_timestamp
 
+from quorate.runtime.stores.s3_errors import BadMaxAttemptsError
+
 CONNECT_TIMEOUT_S = 5
 READ_TIMEOUT_S = 15
 """How long the server may be silent; not a limit on a whole request."""
-MAX_ATTEMPTS = 2
-"""Of one request. The second gets past a connection that the server has closed meanwhile."""
 
 _MAX_UNANNOUNCED_BYTES = 64 * 1024
 """A larger body waits for `100 Continue`, which costs a round trip."""
@@ -34,9 +34,17 @@ Client: TypeAlias = Any
 
 
 class LazyClient:
-    """Makes one client for all threads at its first use: finding credentials may need a request."""
+    """Makes one client for all threads at its first use: finding credentials may need a request.
+
+    The client makes one attempt at each request. The store repeats it: botocore would wait in
+    silence, and does not repeat a download that breaks off after its headers.
+
+    Attributes:
+        max_attempts: `AWS_MAX_ATTEMPTS`, or `max_attempts` of the profile; known after `get`.
+    """
 
     def __init__(self) -> None:
+        self.max_attempts: int | None = None
         self._lock = threading.Lock()
         self._session: boto3.Session | None = None
         self._client: Client = None
@@ -50,7 +58,9 @@ class LazyClient:
         """Returns the client, or raises an error of botocore; the next call then tries again."""
         with self._lock:
             if self._session is None:
-                self._session = _new_session()
+                core = botocore.session.get_session()
+                self.max_attempts = _max_attempts(core)
+                self._session = _new_session(core)
             if self._client is None:
                 self._client = _new_client(self._session)
             return self._client
@@ -61,10 +71,18 @@ def content_md5(data: bytes) -> str:
     return base64.b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
 
 
-def _new_session() -> boto3.Session:
+def _max_attempts(core: botocore.session.Session) -> int | None:
+    text = _variable("AWS_MAX_ATTEMPTS") or core.get_scoped_config().get("max_attempts")
+    if not text:
+        return None
+    if not text.isdecimal() or int(text) < 1:
+        raise BadMaxAttemptsError
+    return int(text)
+
+
+def _new_session(core: botocore.session.Session) -> boto3.Session:
     # It would write notes and stack traces into a node's log; its failures are raised anyway.
     logging.getLogger("botocore").setLevel(logging.ERROR)
-    core = botocore.session.get_session()
     core.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_date)
     key, secret = _variable("AWS_ACCESS_KEY_ID"), _variable("AWS_SECRET_ACCESS_KEY")
     if key and secret:
@@ -85,7 +103,7 @@ def _new_client(session: boto3.Session) -> Client:
     config = Config(
         connect_timeout=CONNECT_TIMEOUT_S,
         read_timeout=READ_TIMEOUT_S,
-        retries={"mode": "standard", "total_max_attempts": MAX_ATTEMPTS},
+        retries={"mode": "standard", "total_max_attempts": 1},
         # By default botocore sends a CRC after the body; some servers refuse or store it.
         request_checksum_calculation="when_required",
         response_checksum_validation="when_required",

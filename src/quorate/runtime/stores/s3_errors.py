@@ -21,6 +21,10 @@ class UnexpectedAnswerError(Exception):
     """The server reports success, but its answer is not what S3 sends."""
 
 
+class BadMaxAttemptsError(ValueError):
+    """The operator's limit on attempts is not a positive number."""
+
+
 FAILURES = (
     exceptions.BotoCoreError,
     exceptions.ClientError,
@@ -34,6 +38,24 @@ FAILURES = (
     KeyError,
     RuntimeError,
 )
+
+_BROKEN_CONNECTION = (
+    exceptions.HTTPClientError,
+    exceptions.IncompleteReadError,
+    urllib3.exceptions.HTTPError,
+    http.client.HTTPException,
+)
+_TEMPORARY_STATUSES = {408, 429, 500, 502, 503, 504}
+_TEMPORARY_CODES = {  # those of `botocore.retries.standard` that stores send with other statuses
+    "InternalError",
+    "PriorRequestNotComplete",
+    "RequestLimitExceeded",
+    "RequestThrottled",
+    "RequestTimeout",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+}
 
 _MAX_QUOTED_CHARACTERS = 200
 _TOKEN = re.compile(r"[\w+/=.%-]{40,}")
@@ -87,6 +109,10 @@ _BY_TYPE = (  # a subclass comes before its base
         exceptions.ConfigParseError,
         "a file of AWS is malformed. Check ~/.aws, AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE",
     ),
+    (
+        BadMaxAttemptsError,
+        "AWS_MAX_ATTEMPTS, or max_attempts in ~/.aws/config, is not a number from 1 on. Correct it",
+    ),
     (exceptions.InvalidRegionError, "the region is not a valid name. Correct AWS_REGION"),
     (exceptions.ProxyConnectionError, "the proxy fails. Check HTTPS_PROXY, HTTP_PROXY, NO_PROXY"),
     (
@@ -97,15 +123,7 @@ _BY_TYPE = (  # a subclass comes before its base
         exceptions.EndpointConnectionError,
         f"{{server}} cannot be reached{{cause}}. {_CHECK_NETWORK}",
     ),
-    (
-        (
-            exceptions.HTTPClientError,
-            exceptions.IncompleteReadError,
-            urllib3.exceptions.HTTPError,
-            http.client.HTTPException,
-        ),
-        f"the connection to {{server}} broke off{{cause}}. {_CHECK_NETWORK}",
-    ),
+    (_BROKEN_CONNECTION, f"the connection to {{server}} broke off{{cause}}. {_CHECK_NETWORK}"),
     (
         (ResponseParserError, UnexpectedAnswerError),
         f"{{server}} does not answer like S3. {_CHECK_ENDPOINT}",
@@ -116,6 +134,19 @@ _BY_TYPE = (  # a subclass comes before its base
 def code_of(error: exceptions.ClientError) -> str:
     """The code of S3, such as `NoSuchKey`; the HTTP status if the answer had none."""
     return str(error.response.get("Error", {}).get("Code") or "")
+
+
+def is_temporary(error: Exception) -> bool:
+    """Whether the server is busy or absent, so that the same request may succeed later."""
+    if isinstance(error, exceptions.ClientError):
+        return _status_of(error) in _TEMPORARY_STATUSES or code_of(error) in _TEMPORARY_CODES
+    if isinstance(error, exceptions.SSLError):  # also raised if the server ends in a handshake
+        return any(isinstance(each, ssl.SSLEOFError | ConnectionError) for each in _chain(error))
+    return isinstance(error, (exceptions.ConnectionError, *_BROKEN_CONNECTION))
+
+
+def _status_of(error: exceptions.ClientError) -> int:
+    return int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
 
 
 def explained(error: Exception, *, endpoint_url: str, permission: str) -> str:
@@ -147,13 +178,13 @@ def explained(error: Exception, *, endpoint_url: str, permission: str) -> str:
 
 def _refusal(error: exceptions.ClientError, server: str, permission: str) -> str:
     code = code_of(error)
-    status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+    status = _status_of(error)
     answer = _quoted(f"{code or status}: {error.response.get('Error', {}).get('Message') or ''}")
     if error.operation_name.startswith(("AssumeRole", "GetRoleCredentials")):
         return f"the role cannot be assumed ({answer}). Check the role and its trust policy"
     if code in _BY_CODE:
         return _BY_CODE[code].format(server=server, permission=permission)
-    if status >= 500 or status == 429:
+    if status >= 500 or is_temporary(error):
         return f"{server} fails or is overloaded ({answer}). Try again, or look at the server's log"
     if not code or code.isdigit():
         return f"{server} does not answer like S3 ({answer}). {_CHECK_ENDPOINT}, and http or https"

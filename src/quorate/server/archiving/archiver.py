@@ -1,6 +1,6 @@
 """Decides when a node lists and writes the archive.
 
-One node *writes*, once a second. The others *stand by*: they list the archive every few seconds,
+One node *writes*, once in each period. The others *stand by*: they list the archive less often,
 and begin to write if it still lacks entries that they had before the wait. A writer that finds
 pieces of another node stands by again. Two writers do no harm, so no lease or lock is needed. The
 writer need not be the leader, which may run a release without archives.
@@ -20,9 +20,9 @@ from quorate.server.archiving.log_copier import LogCopier
 from quorate.server.archiving.loss_watch import LossWatch
 from quorate.server.archiving.memory_keeper import MemoryKeeper
 from quorate.server.archiving.settings import (
+    DEFAULT_PERIOD_S,
     FINAL_WRITE_TIMEOUT_S,
     STANDBY_S,
-    WRITE_S,
     WRITER_LISTING_S,
     ArchiveSettings,
 )
@@ -60,8 +60,8 @@ class Archiver:
         )
         self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
         self._rounds = Attempts("log")
-        # Nodes that stand by wait for different times, so that only one takes over.
-        self._patience_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
+        self._period_s = settings.period_s
+        self._patience_s = settings.standby_s(node.raft.me)
         self._idle_listing_s = settings.idle_listing_s
         self._listed_at_s = self._complete_at_s = _now_s()
         self._task: asyncio.Task[None]
@@ -98,6 +98,7 @@ class Archiver:
             failed_work=failed.work,
             lost_index=0 if memory.loss is None else memory.loss.last_index,
             gaps=memory.gaps,
+            period_ms=round(self._period_s * 1000),
         )
 
     async def _run(self) -> None:
@@ -109,12 +110,12 @@ class Archiver:
             elif await self._rounds.run(self._round()):
                 await self._wait_for_entries()
             else:
-                await asyncio.sleep(self._patience_s)
+                await asyncio.sleep(STANDBY_S if self._log.is_writer else self._patience_s)
         self._log.is_writer = False
         self._node.replica.hold_log(after=sys.maxsize)
 
     async def _wait_for_entries(self) -> None:
-        until_s = _now_s() + WRITE_S
+        until_s = _now_s() + (self._period_s if self._log.is_writer else DEFAULT_PERIOD_S)
         while _now_s() < until_s:
             await asyncio.sleep(_POLL_S)
             if self._log.is_writer and self._log.has_full_piece:

@@ -4,10 +4,11 @@ from dataclasses import dataclass
 
 from quorate.archive.object_store import ObjectStore
 
-WRITE_S = 1.0
+DEFAULT_PERIOD_S = 1.0
 """The time between two writes of the writer."""
 STANDBY_S = 5.0
-"""How long another node leaves entries to the writer, at least; also the pause after a failure."""
+"""How long another node leaves entries to the writer at that period, at least; also the writer's
+pause after a failure."""
 WRITER_LISTING_S = 10.0
 """After this time the writer notices a second one, or that the archive has lost its end."""
 IDLE_LISTING_S = 60.0
@@ -26,11 +27,17 @@ class ArchiveSettings:
         store: has a folder for each cluster.
         hold_bytes: how much of its log a node keeps for an archive that is behind.
         keep_ms: points in time of this age stay restorable; None to remove nothing.
+        period_s: the time between two writes, unless a full piece is ready sooner.
     """
 
     store: ObjectStore
     hold_bytes: int = 0
     keep_ms: int | None = None
+    period_s: float = DEFAULT_PERIOD_S
+
+    def standby_s(self, node: int) -> float:
+        """How long a node leaves entries to the writer. Nodes differ, so only one takes over."""
+        return STANDBY_S * (1 + (node - 1) % 5 / 10) + self.period_s - DEFAULT_PERIOD_S
 
     @property
     def idle_listing_s(self) -> float:
