@@ -11,8 +11,8 @@ from tests.support.machines import Machines
 
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
+from quorate.testing.proxies import Proxies
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
-from quorate.testing.torture.proxies import Proxies
 from quorate.tools.local_cluster.cluster_file import LocalMember
 
 

@@ -12,7 +12,7 @@ from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
-from quorate.testing.torture.proxies import Proxy
+from quorate.testing.proxies import Proxy
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -15,8 +15,8 @@ import msgspec
 from quorate.client.connection.ask import NoAnswerError, ask, leader_among
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
+from quorate.testing.proxies import Proxies
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, ReportedSpace
-from quorate.testing.torture.proxies import Proxies
 from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
 
 MAX_RAFT_STATE = "256KiB"

@@ -16,9 +16,9 @@ from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.core.errors import ClerkError
 from quorate.raft.configuration import NodeId
 from quorate.runtime.clock import monotonic_us
+from quorate.testing.proxies import Proxy
 from quorate.testing.torture.cluster import ClusterUnderTest, NotRecoveredError
 from quorate.testing.torture.faulty_disk import DiskFaults, ReportedSpace
-from quorate.testing.torture.proxies import Proxy
 
 FAULT_DURATION_S = (0.3, 4.0)
 """How long a fault is in force; recovery may take longer."""

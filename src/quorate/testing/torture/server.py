@@ -12,8 +12,8 @@ from typing import NoReturn
 from quorate.cli.main import main
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.process.environment import ServerEnvironment
+from quorate.testing.proxies import ProxyTable
 from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
-from quorate.testing.torture.proxies import ProxyTable
 
 PROGRAM = (sys.executable, "-P", "-m", "quorate.testing.torture.server")
 """Replaces the `quorate` command; the PROXIES file is added behind it."""

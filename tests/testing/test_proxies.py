@@ -7,7 +7,7 @@ import pytest
 
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
-from quorate.testing.torture.proxies import Proxies, Proxy
+from quorate.testing.proxies import Proxies, Proxy
 from quorate.tools.local_cluster.cluster_file import ClusterFile
 
 ONE, TWO, THREE = map(NodeId, (1, 2, 3))
