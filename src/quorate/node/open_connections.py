@@ -126,6 +126,10 @@ class OpenConnections:
         connection = self._connections.get(connection_id)
         return connection is not None and self._logins.is_unauthenticated(connection.state)
 
+    def has_other_users(self) -> bool:
+        """Whether a client could log in as a user other than `default`."""
+        return any(user.is_enabled for user in self._logins.known.users.others)
+
     def is_congested(self, connection_id: int) -> bool:
         """Whether no more should be read from this client for now."""
         connection = self._connections.get(connection_id)

@@ -18,6 +18,10 @@ CALLS = {
     "backup": {},
     "clients": {},
     "cluster": {},
+    "create": {"key": b"app:1", "value": b""},
+    "delete": {"key": b"app:1", "seen": b""},
+    "edit": {"key": b"app:1", "seen": b"", "value": b""},
+    "expire": {"key": b"app:1", "ttl_s": None},
     "key": {"key": b"secret"},
     "keys": {},
     "metrics": {},
@@ -65,6 +69,7 @@ def test_every_call_needs_a_login_and_a_permission(admin):
         assert stranger.call(name, **arguments).status == 401, name
         assert app.call(name, **arguments).status == 403, name
     assert app.call("login").json()["user"] == "app"
+    assert admin.call("login").json()["has_other_users"]
     assert app.call("key", key=b"app:missing").status == 404
     assert stranger.get("/metrics").headers["WWW-Authenticate"].startswith("Basic")
     assert stranger.get("/metrics", Authorization="Basic ä").status == 401

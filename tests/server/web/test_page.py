@@ -5,6 +5,7 @@ import subprocess
 import tarfile
 
 import pytest
+import redis
 from selenium.webdriver import Keys
 from tests.server.web.browser import open_browser
 from tests.server.web.site import Port, port_of, running_cluster
@@ -63,6 +64,9 @@ def test_looking(browser, single, port):
     browser.find("h1", "The cluster serves")
     browser.find(".node", "leader")
     browser.find(".chart", "MiB")
+    browser.find(".chart", "3in all databases")
+    assert browser.find(".chart .name", "connection").text == "connection"
+    assert not browser.driver.find_element("id", "account").is_displayed()  # no user to log in as
     eventually(
         lambda: client.get("k") or browser.find(".chart strong").text not in {"0", "\N{EN DASH}"},
         "the load is shown",
@@ -99,6 +103,39 @@ def test_looking(browser, single, port):
         browser.click("nav a", section)
         eventually(lambda t=text: t in browser.find("main").get_attribute("textContent"), text)
         assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
+    client.close()
+
+
+def test_changing_keys(browser, single, port):
+    client = redis.Redis(*single.address(1), db=2)
+    every_byte = b"\n" + bytes(range(256)) + "\r\n\\x41\ufeffü".encode()
+    browser.driver.get(f"http://{port.address}/#keys?database=2")
+    browser.click("button", "New string")
+    browser.press(r"a:\xff", Keys.TAB, "one", Keys.ENTER, "two")
+    confirm(browser, "created")
+    browser.find(".names a", r"a:\xff")
+    assert client.get(b"a:\xff") == b"one\ntwo"
+
+    browser.find("pre", "two")
+    client.set(b"a:\xff", every_byte)
+    browser.click("button", "Edit")
+    browser.click("dialog .primary")
+    browser.find("dialog .notice.bad", "has changed")
+    browser.press(Keys.ESCAPE)
+    browser.find("pre", "ABC")
+    browser.click("button", "Edit")
+    browser.find("textarea").send_keys(Keys.CONTROL, Keys.END, Keys.NULL, "!")
+    confirm(browser, "saved")
+    assert client.get(b"a:\xff") == every_byte + b"!"
+
+    browser.click("button", "Time to live")
+    browser.press("9000")
+    confirm(browser, "is set")
+    browser.find("dd", "in 2.5 h")
+    browser.click("button", "Delete")
+    confirm(browser, "deleted")
+    browser.find("[role=status]", "0 keys")
+    assert client.dbsize() == 0
     client.close()
 
 

@@ -53,9 +53,12 @@ def test_foreign_name_is_refused(port, login):
     assert port.get("/readyz", Host="site.example").status == 200
 
 
-def test_call_of_another_site_is_refused(port):
+def test_call_of_another_site_is_refused(port, client):
+    client.set("k", "v")
     for origin in ("http://site.example", "null", "http://127.0.0.1:1"):
         assert port.call("snapshot", headers={"Origin": origin}).status == 403
+        assert port.call("delete", headers={"Origin": origin}, key=b"k").status == 403
+    assert client.exists("k")
     assert port.call("snapshot", headers={"Content-Type": "text/plain"}).status == 415
     assert port.request("OPTIONS", "/api/snapshot").status == 405
     assert port.call("login", headers={"Origin": f"http://{port.address}"}).status == 200
@@ -67,6 +70,8 @@ def test_wrong_arguments(port):
         ("key", {"key": "not Base64"}),
         ("keys", {"cursor": "-1"}),
         ("keys", {"database": 16}),
+        ("edit", {"key": b"k", "value": b"v"}),
+        ("expire", {"key": b"k", "ttl_s": 0}),
         ("transfer", {"node": 0}),
         ("add", {"address": "no port"}),
     ):
@@ -123,3 +128,43 @@ def test_large_values_are_cut(port, client):
     assert rows_of(port, b"list") == [(bytes(SHOWN_ELEMENT_BYTES),)] * 9
     client.rpush("huge", bytes(MAX_REPLY_BYTES))
     assert "too large for the page" in port.call("key", key=b"huge").text
+
+
+def test_new_string_replaces_no_key(port, client):
+    every_byte = bytes(range(256))
+    assert port.call("create", key=every_byte, value=every_byte, ttl_s=9000).status == 200
+    assert port.call("create", key=every_byte, value=b"").status == 409
+    assert client.get(every_byte) == every_byte
+    assert client.ttl(every_byte) > 0
+    assert port.call("create", key=every_byte, value=b"", database=1).status == 200
+
+
+def test_edit_needs_the_value_that_was_seen_and_keeps_the_time_to_live(port, client):
+    client.set("k", "newer", ex=9000)
+    assert "has changed" in port.call("edit", key=b"k", seen=b"new", value=b"mine").text
+    assert port.call("edit", key=b"gone", seen=b"", value=b"mine").status == 409
+    assert client.mget("k", "gone") == [b"newer", None]
+    assert port.call("edit", key=b"k", seen=b"newer", value=b"\xff").status == 200
+    assert client.get("k") == b"\xff"
+    assert client.ttl("k") > 0
+
+
+def test_time_to_live_is_set_and_removed(port, client):
+    client.sadd("k", "member")
+    assert port.call("expire", key=b"k", ttl_s=9000).status == 200
+    assert 0 < client.ttl("k") <= 9000
+    for _ in range(2):
+        assert port.call("expire", key=b"k", ttl_s=None).status == 200
+    assert client.ttl("k") == -1
+    for ttl_s in (None, 1):
+        assert port.call("expire", key=b"gone", ttl_s=ttl_s).status == 404
+
+
+def test_deletion_spares_a_key_that_has_changed(port, client):
+    client.set("string", "newer")
+    client.rpush("list", "")
+    for key, seen in ((b"string", b"new"), (b"string", b""), (b"list", b""), (b"gone", b"")):
+        assert "has changed" in port.call("delete", key=key, seen=seen).text
+    assert port.call("delete", key=b"string", seen=b"newer").status == 200
+    assert [port.call("delete", key=b"list").status for _ in range(2)] == [200, 404]
+    assert client.dbsize() == 0

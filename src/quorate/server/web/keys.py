@@ -27,6 +27,7 @@ SHOWN_FIELDS = 32
 SHOWN_GROUPS = 20
 SHOWN_CONSUMERS = 50
 """Of each group."""
+NO_SUCH_KEY = "there is no such key: it may have expired"
 _SEPARATOR = b":"
 _LENGTH_COMMANDS = {
     b"string": "STRLEN",
@@ -40,11 +41,11 @@ _LENGTH_COMMANDS = {
 _Cursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}\Z")]  # too large for JavaScript
 _ValueCursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}(-[0-9]{1,20})?\Z")]
 """For a stream, the id of the last entry that was shown."""
-_Database = Annotated[int, msgspec.Meta(ge=0, le=15)]
+DatabaseNumber = Annotated[int, msgspec.Meta(ge=0, le=15)]
 
 
 class _Search(msgspec.Struct, forbid_unknown_fields=True):
-    database: _Database = 0
+    database: DatabaseNumber = 0
     prefix: bytes = b""
     contains: bytes = b""
     cursor: _Cursor = "0"
@@ -52,7 +53,7 @@ class _Search(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     key: bytes
-    database: _Database = 0
+    database: DatabaseNumber = 0
     cursor: _ValueCursor = "0"
 
 
@@ -66,7 +67,7 @@ class _Excerpt(msgspec.Struct):
 async def list_keys(call: ApiCall) -> HttpResponse:
     """Lists the keys with a prefix, grouped by longer prefixes unless a text is searched for."""
     search, client = call.arguments(_Search), call.client
-    await _select(client, search.database)
+    await select(client, search.database)
     pattern = _literal(search.prefix) + b"*"
     if search.contains:
         pattern += _literal(search.contains) + b"*"
@@ -90,13 +91,13 @@ async def show_key(call: ApiCall) -> HttpResponse:
     """Describes a key, and lists the rows of its value from a cursor on."""
     lookup, client = call.arguments(_Lookup), call.client
     key = lookup.key
-    await _select(client, lookup.database)
+    await select(client, lookup.database)
     kind, ttl_ms, memory = await client.pipeline(
         ("TYPE", key), ("PTTL", key), ("MEMORY", "USAGE", key)
     )
     kind = checked(kind)
     if kind not in _LENGTH_COMMANDS:
-        raise HttpError(HTTPStatus.NOT_FOUND, "there is no such key: it may have expired")
+        raise HttpError(HTTPStatus.NOT_FOUND, NO_SUCH_KEY)
     length = await client.call(_LENGTH_COMMANDS[kind], key)
     memory = memory if isinstance(memory, int) else None  # the user may lack the permission
     count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
@@ -192,7 +193,7 @@ def _rows(elements: list[bytes], width: int) -> list[list[_Excerpt]]:
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
 
-async def _select(client: NodeClient, database: int) -> None:
+async def select(client: NodeClient, database: int) -> None:
     if database:  # a user of database 0 needs no permission for `SELECT`
         await client.call("SELECT", database)
 

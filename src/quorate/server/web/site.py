@@ -9,7 +9,7 @@ from quorate.client.connection.access import Access
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.running_node import RunningNode
-from quorate.server.web import backup, keys, operations, views
+from quorate.server.web import backup, key_changes, keys, operations, views
 from quorate.server.web.admission import (
     check_host,
     check_same_origin,
@@ -57,6 +57,10 @@ class Site:
             "/api/backup": backup.download,
             "/api/clients": views.clients,
             "/api/cluster": views.cluster,
+            "/api/create": key_changes.create,
+            "/api/delete": key_changes.delete,
+            "/api/edit": key_changes.edit,
+            "/api/expire": key_changes.expire,
             "/api/key": keys.show_key,
             "/api/keys": keys.list_keys,
             "/api/login": views.login,

@@ -16,11 +16,17 @@ _ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another console, 
 
 
 async def login(call: ApiCall) -> HttpResponse:
-    """Returns the name of the user, and the number of this node."""
+    """Returns the user, this node and its cluster, and whether there are other users."""
     await call.check_admitted()
     identity = call.store.identity
-    user = call.user.decode(errors="replace")
-    return json_response({"user": user, "node": identity.node, "cluster": identity.cluster_id})
+    return json_response(
+        {
+            "user": call.user.decode(errors="replace"),
+            "node": identity.node,
+            "cluster": identity.cluster_id,
+            "has_other_users": call.node.gateway.clients.has_other_users(),
+        }
+    )
 
 
 async def metrics(call: ApiCall) -> HttpResponse:

@@ -6,7 +6,10 @@ const rounded = (value) =>
 
 export const number = known((value) => Math.round(value).toLocaleString("en"));
 
-export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+/** The form of a noun that follows `number(count)`. */
+export const plural = (count, noun) => (Math.round(count) === 1 ? noun : `${noun}s`);
+
+export const counted = (count, noun) => `${number(count)} ${plural(count, noun)}`;
 
 export const size = known((bytes) => {
   const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));

@@ -8,7 +8,7 @@ const SAMPLE = /^(\w+)(?:\{(.*)\})? (\S+)$/gm;
 const WATCHING = /command="(auth|quorate\.(ask|metrics|servers|status))"/;
 
 function parse(text) {
-  const sample = { time: performance.now(), commands: 0, buckets: new Map(), gauges: {} };
+  const sample = { time: performance.now(), commands: 0, keys: 0, buckets: new Map(), gauges: {} };
   for (const [, name, labels = "", digits] of text.matchAll(SAMPLE)) {
     const value = Number(digits);
     if (WATCHING.test(labels)) continue;
@@ -17,6 +17,8 @@ function parse(text) {
     } else if (name === "quorate_command_duration_seconds_bucket") {
       const bound = Number(/\ble="([^"]+)"/.exec(labels)[1].replace("+Inf", "Infinity"));
       sample.buckets.set(bound, (sample.buckets.get(bound) ?? 0) + value);
+    } else if (name === "quorate_keys") {
+      sample.keys += value; // of one database
     } else if (!labels) {
       sample.gauges[name] = value;
     }
@@ -54,6 +56,9 @@ export class History {
       median: oldest ? percentile(0.5, oldest, sample) : NaN,
       slow: oldest ? percentile(0.99, oldest, sample) : NaN,
       clients: sample.gauges.quorate_connected_clients - 1, // without the request for the metrics
+      keys: sample.keys,
+      data: sample.gauges.quorate_data_bytes,
+      dataLimit: sample.gauges.quorate_maxmemory_bytes,
       memory: sample.gauges.process_resident_memory_bytes,
     });
   }

@@ -2,8 +2,10 @@
 
 import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";
+import { createString } from "./changes.js";
 import { h, show } from "./dom.js";
 import { counted } from "./format.js";
+import { title } from "./parts.js";
 import { showValue } from "./value.js";
 
 const DATABASES = 16;
@@ -81,7 +83,28 @@ export function keys({ root, query, attempt, onQuery }) {
     const card = h("section.card.stack", h("p.soft", key === null ? "Choose a key to see its value." : "Loading …"));
     value.replaceChildren(card);
     value.classList.toggle("unused", key === null);
-    if (key !== null) showValue(card, database, key).then(() => card.firstChild.scrollIntoView({ block: "nearest" }));
+    if (key === null) return;
+    showValue(card, { database, key }, () => onDeleted(key)).then(() => card.firstChild.scrollIntoView({ block: "nearest" }));
+  }
+
+  function onDeleted(key) {
+    names.delete(key);
+    history.replaceState(null, "", link(search));
+    choose(null);
+    draw();
+  }
+
+  /** Shows the new key among those with the same prefix. */
+  function onCreated(key) {
+    const prefix = key.slice(0, key.lastIndexOf(":") + 1);
+    if (prefix === search.prefix && !search.contains) {
+      names.add(key);
+      history.replaceState(null, "", link({ ...search, key }));
+      choose(key);
+      draw();
+    } else {
+      location.hash = link({ database, prefix, key });
+    }
   }
 
   onQuery((next) => {
@@ -91,7 +114,8 @@ export function keys({ root, query, attempt, onQuery }) {
     draw();
     return true;
   });
-  root.append(h("h1", "Keys"), searchForm(search), h("div.browser", list, value));
+  const create = h("button", { onclick: () => createString(database, search.prefix, onCreated) }, "New string");
+  root.append(title("Keys", "Grouped at each colon in their names.", create), searchForm(search), h("div.browser", list, value));
   choose(query.get("key"));
   load();
 }

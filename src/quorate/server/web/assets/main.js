@@ -88,7 +88,7 @@ function begin(found) {
   document.title = `Node ${own.node} · ${own.cluster} · Quorate`;
   where.textContent = `node ${own.node} of ${own.cluster}`;
   account.textContent = hasLogin() ? `Log out ${own.user}` : "Log in";
-  account.hidden = false;
+  account.hidden = !hasLogin() && !own.has_other_users;
   openSection();
   repeat(PERIOD_MS, own.end.signal, () => collectMetrics(own));
 }

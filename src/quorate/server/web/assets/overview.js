@@ -1,9 +1,9 @@
-// The first section: whether the cluster serves, its nodes, and the load of this node.
+// The first section: whether the cluster serves, its nodes and data, and the load of this node.
 
 import { read } from "./api.js";
 import { chart } from "./chart.js";
 import { h, show } from "./dom.js";
-import { duration, number, size } from "./format.js";
+import { duration, number, plural, size } from "./format.js";
 import { badge, facts, sentence } from "./parts.js";
 import { membersOf } from "./roles.js";
 
@@ -46,7 +46,7 @@ function nodeCard({ id, role, status, client_address }, ownId) {
 }
 
 export function overview({ root, session, history, poll, onMetrics }) {
-  const [summary, charts] = [h("div.stack"), h("div.halves")];
+  const [summary, charts] = [h("div.stack"), h("div.columns")];
   root.append(summary, charts);
   poll(1500, async () => {
     const cluster = await read("cluster").catch((error) => {
@@ -60,11 +60,14 @@ export function overview({ root, session, history, poll, onMetrics }) {
   onMetrics((error) => {
     const [points, own] = [history.points, `node ${session.node}`];
     if (error?.status === 403) return show(charts, h("p.soft", `No charts: ${error.message}`));
+    const now = points.at(-1) ?? {};
     return show(
       charts,
-      chart(`Load of ${own}`, points, { rate: "commands a second" }, number),
+      chart("Keys", points, { keys: "in all databases" }, number),
+      chart(`Load of ${own}`, points, { rate: `${plural(now.rate, "command")} a second` }, number),
       chart(`Latency at ${own}`, points, { median: "median", slow: "99th percentile" }, duration),
-      chart(`Clients of ${own}`, points, { clients: "connections" }, number),
+      chart("Size of the data", points, { data: now.dataLimit ? `of at most ${size(now.dataLimit)}` : "" }, size, 1024),
+      chart(`Clients of ${own}`, points, { clients: plural(now.clients, "connection") }, number),
       chart(`Memory of ${own}`, points, { memory: "resident" }, size, 1024),
     );
   });

@@ -2,6 +2,7 @@
 
 import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";
+import { changeButtons } from "./changes.js";
 import { h, show } from "./dom.js";
 import { counted, duration, number, size } from "./format.js";
 import { badge, facts, sentence, table } from "./parts.js";
@@ -46,13 +47,15 @@ function content(found, rows) {
   return table(HEADINGS[type], rows.map((row, index) => (type === "list" ? [number(index), ...cells(row)] : cells(row))));
 }
 
-export async function showValue(card, database, key, cursor = "0", earlier = []) {
+/** `target` has the database and the name of the key. */
+export async function showValue(card, target, onDeleted, cursor = "0", earlier = []) {
+  const { database, key } = target;
   const heading = (type) => h("div.row.spread", h("h2.data", key), type && badge("good", type));
   try {
     const found = await read("key", { database, key: fromText(key), cursor });
     const rows = [...earlier, ...found.rows];
     const hasMore = found.cursor !== "0";
-    const onclick = () => showValue(card, database, key, found.cursor, rows);
+    const onclick = () => showValue(card, target, onDeleted, found.cursor, rows);
     show(
       card,
       heading(found.type),
@@ -61,6 +64,7 @@ export async function showValue(card, database, key, cursor = "0", earlier = [])
         Memory: size(found.memory),
         Expires: found.ttl_ms === -1 ? "never" : `in ${duration((found.ttl_ms ?? NaN) / 1000)}`,
       }),
+      changeButtons(target, found, () => showValue(card, target, onDeleted), onDeleted),
       content(found, rows),
       hasMore && h("div.row.spread", h("p.soft", `${number(rows.length)} of ${number(found.length)}`),
         rows.length < MAX_SHOWN_ROWS && h("button", { onclick }, "Show more")),
