@@ -30,6 +30,13 @@ _ADVICE = {
     "maxmemory-policy": "no key is ever evicted: give keys a time to live instead",
 }
 """For a refused change before level 7. These texts are released."""
+_OPTIONS = {
+    "maxclients": "--max-connections",
+    "port": "--client",
+    "proto-max-bulk-len": "--max-value-bytes",
+    "unixsocket": "--unix-socket",
+}
+"""The settings that are chosen at a node's start."""
 _MAX_NAMES = 1_000
 _RANGES = {
     "latency-monitor-threshold": (0, MAX_INTEGER),
@@ -207,8 +214,10 @@ def _check_unchanged(name: str, text: bytes, present: str | None, level: int) ->
         raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{name}'")
     if name.lower() in _ADVICE and level < Since.CLUSTER_SETTINGS:
         advice = _ADVICE[name.lower()]
+    elif name.lower() in _OPTIONS:
+        advice = f"set it with {_OPTIONS[name.lower()]}, an option of `quorate serve`"
     elif setting is None:
-        advice = "what can be chosen is an option of `quorate serve`"
+        advice = "it cannot be changed in Quorate"
     elif level < setting.level:
         advice = f"it needs level {setting.level}, and this cluster has an earlier one"
     else:
