@@ -19,7 +19,8 @@ from tests.fuzz.choices import Choices
 
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.runtime.tls.contexts import TlsContexts, load_contexts
-from quorate.runtime.tls.session import RECORD_BYTES, TlsSession, describe_failure
+from quorate.runtime.tls.failures import describe_failure
+from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsFiles, TlsSettings
 from quorate.wire.peer_certificate import Certificate, node_uri, why_unproven
 
@@ -79,7 +80,7 @@ def tls_connection(data: bytes) -> None:
 def tls_files(data: bytes) -> None:
     """A node refuses a damaged file with a `CertificateError`, or it can use the file."""
     choices, files = Choices(data), _files()
-    kind = choices.pick(files._fields)
+    kind = choices.pick(("ca", "cert", "key", "crl"))
     content = getattr(files, kind).read_bytes()
     if choices.below(4):  # inside of the PEM format
         first, *lines, last = content.splitlines(keepends=True)

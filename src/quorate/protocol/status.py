@@ -87,12 +87,12 @@ class CertificateStatus(msgspec.Struct, frozen=True):
     """A certificate or revocation list that the node uses for new connections.
 
     Attributes:
-        kind: `node`, `authority` or `revocations`.
+        kind: `node`, `public`, `authority` or `revocations`.
         subject: its name; for a revocation list, the name of its certificate authority.
         file: the file that holds it.
         expires_ms: the end of its validity, in Unix milliseconds.
         warning_ms: how long before that it becomes a finding; 0 if nothing can need it.
-        is_needed: whether the node's own certificate is known to depend on it.
+        is_needed: whether a certificate of the node is known to depend on it.
     """
 
     kind: str

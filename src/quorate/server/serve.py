@@ -267,7 +267,7 @@ async def _accepting_clients(
             await listeners.accept(new_protocol)
         else:
             handshakes = Handshakes(
-                lambda: tls.contexts.from_clients,
+                tls.from_clients,
                 new_protocol,
                 plain_refusal=None if tls.accepts_plain_text else PLAIN_TEXT_REFUSAL,
                 limit=handshake_limit(),

@@ -78,7 +78,7 @@ def why_unproven(
         hosts: the hosts in the node's peer addresses; none if it is not known as a member.
     """
     uri = node_uri(cluster_id, node)
-    held = certificate.node_uris
+    held, advice = certificate.node_uris, ""
     if held:
         if uri in held:
             return None
@@ -88,8 +88,14 @@ def why_unproven(
     else:
         held = certificate.names + certificate.addresses
         needed = " or ".join((uri, *(hosts or ["its host in the members' list, which lacks it"])))
+        if not held:
+            advice = ". Only subjectAltName counts, not the common name"
+        elif any(_ip_address(host) and host in certificate.names for host in hosts):
+            advice = ". It has the IP address as a DNS name: issue it with IP: instead of DNS:"
     shown = ascii(", ".join(held))[1:-1][:_MAX_SHOWN_CHARACTERS] or "no node or host"
-    return f"the certificate of node {node} is for {shown}: that node needs one for {needed}"
+    return (
+        f"the certificate of node {node} is for {shown}: that node needs one for {needed}{advice}"
+    )
 
 
 def _ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

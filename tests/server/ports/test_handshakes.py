@@ -42,7 +42,7 @@ async def port(authority, plain_refusal=b"no"):
     """Yields a function that connects, and returns when the connection is pending."""
     contexts = NodeTls(TlsSettings(directory=authority.directory), 1, "h:1").contexts
     handshakes = Handshakes(
-        lambda: contexts.from_clients,
+        lambda _hello: contexts.from_clients,
         Greeter,
         plain_refusal=plain_refusal,
         limit=LIMIT,

@@ -171,7 +171,8 @@ class _ServeCommand(click.Command):
     metavar="DIRECTORY",
     envvar="QUORATE_TLS_DIR",
     help="Use TLS with the files that `quorate cert` has made: ca.crt, node-ID.crt, node-ID.key, "
-    "and ca.crl if it exists. All files for TLS are read again when they change.",
+    "and ca.crl if it exists; or with ca.crt, tls.crt and tls.key of a Kubernetes secret. All "
+    "files for TLS are read again when they change.",
 )
 @click.option(
     "--tls-ca",
@@ -184,19 +185,31 @@ class _ServeCommand(click.Command):
     "--tls-cert",
     metavar="FILE",
     envvar="QUORATE_TLS_CERT",
-    help="This node's certificate, followed by those of intermediate authorities.",
+    help="This node's certificate, and those of intermediate authorities.",
 )
 @click.option(
     "--tls-key",
     metavar="FILE",
     envvar="QUORATE_TLS_KEY",
-    help="The private key of that certificate, without a pass phrase.",
+    help="The private key of that certificate, without a pass phrase, unless it is in that file.",
 )
 @click.option(
     "--tls-crl",
     metavar="FILE",
     envvar="QUORATE_TLS_CRL",
     help="A list of revoked certificates from each certificate authority.",
+)
+@click.option(
+    "--tls-public-cert",
+    metavar="FILE",
+    envvar="QUORATE_TLS_PUBLIC_CERT",
+    help="Another certificate for clients and browsers, such as Let's Encrypt's fullchain.pem.",
+)
+@click.option(
+    "--tls-public-key",
+    metavar="FILE",
+    envvar="QUORATE_TLS_PUBLIC_KEY",
+    help="The private key of --tls-public-cert, unless it is in that file.",
 )
 @click.option(
     "--tls-mode",

@@ -41,6 +41,8 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     tls_cert: str | None = None
     tls_key: str | None = None
     tls_crl: str | None = None
+    tls_public_cert: str | None = None
+    tls_public_key: str | None = None
     tls_mode: str | None = None
     tls_auth_clients: bool | None = None
     admin_password_file: str | None = None

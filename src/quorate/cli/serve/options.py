@@ -18,7 +18,7 @@ from quorate.cli.common.node_options import (
     read_address,
     read_addresses,
 )
-from quorate.client.connection.access import read_password
+from quorate.client.connection.access import password_in_variable, read_password
 from quorate.kv.data.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES, MemoryPlan
@@ -66,6 +66,8 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     tls_cert: str | None
     tls_key: str | None
     tls_crl: str | None
+    tls_public_cert: str | None
+    tls_public_key: str | None
     tls_mode: TlsMode | None
     tls_auth_clients: bool
     admin_password_file: str | None
@@ -304,12 +306,15 @@ def _check_exposure(
 
 
 def _tls_settings(options: ServeOptions) -> TlsSettings | None:
-    needed = {
-        "--tls-ca": options.tls_ca,
-        "--tls-cert": options.tls_cert,
+    needed = {"--tls-ca": options.tls_ca, "--tls-cert": options.tls_cert}
+    paths = {
+        **needed,
         "--tls-key": options.tls_key,
+        "--tls-dir": options.tls_dir,
+        "--tls-crl": options.tls_crl,
+        "--tls-public-cert": options.tls_public_cert,
+        "--tls-public-key": options.tls_public_key,
     }
-    paths = {**needed, "--tls-dir": options.tls_dir, "--tls-crl": options.tls_crl}
     for option, path in paths.items():
         if path is not None:
             _check_path(option, path)
@@ -317,7 +322,11 @@ def _tls_settings(options: ServeOptions) -> TlsSettings | None:
         return None
     missing = [option for option, path in needed.items() if path is None]
     if missing and options.tls_dir is None:
-        raise ConfigError(f"TLS needs {' and '.join(missing)} too, or --tls-dir")
+        missing += ["--tls-key"] if options.tls_key is None else []
+        reason = ": the nodes need certificates for each other" if options.tls_public_cert else ""
+        raise ConfigError(f"TLS needs {' and '.join(missing)} too, or --tls-dir{reason}")
+    if options.tls_public_key is not None and options.tls_public_cert is None:
+        raise ConfigError("--tls-public-key needs --tls-public-cert too")
     return TlsSettings(
         directory=options.tls_dir,
         ca=options.tls_ca,
@@ -326,6 +335,8 @@ def _tls_settings(options: ServeOptions) -> TlsSettings | None:
         crl=options.tls_crl,
         mode=options.tls_mode or "require",
         authenticates_clients=options.tls_auth_clients,
+        public_cert=options.tls_public_cert,
+        public_key=options.tls_public_key,
     )
 
 
@@ -342,17 +353,16 @@ def _admin_password(options: ServeOptions) -> bytes | None:
         except ValueError as error:
             raise ConfigError(f"--admin-password-file: {error}") from error
     source = ADMIN_PASSWORD_VARIABLE
-    text = os.environ.get(source)
-    if text is None:
+    if source not in os.environ:
         if options.reset_admin:
             raise ConfigError(
                 f"--reset-admin needs the new password: give --admin-password-file, or set {source}"
             )
         return None
-    password = text.rstrip("\r\n")
-    if not password.strip() or "\n" in password:
+    password = password_in_variable(source) or b""
+    if not password.strip() or b"\n" in password:
         raise ConfigError(f"{source} has to hold the password: one line that is not empty")
-    return password.encode(errors="surrogateescape")
+    return password
 
 
 # ---------------------------------------------------------------------- Raft

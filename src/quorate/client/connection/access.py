@@ -1,19 +1,18 @@
 """The credentials of a client: TLS, and a user with a password."""
 
+import io
 import os
 import ssl
+import sys
 from pathlib import Path
-from typing import NoReturn
 
 from quorate.client.core.urls import Urls
-from quorate.runtime.files.system_errors import cause_of
-from quorate.runtime.files.text_files import TextError, read_text
-from quorate.runtime.tls.session import UNKNOWN_AUTHORITY, WRONG_TIME
+from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
+from quorate.runtime.files.text_files import TextError, text_lines
+from quorate.runtime.tls.failures import describe_to_client
+from quorate.runtime.tls.loading import KeyPair, Trust
 
 FilePath = str | os.PathLike[str]
-
-_WRONG_NAME = {62, 64}  # X509_V_ERR_HOSTNAME_MISMATCH, X509_V_ERR_IP_ADDRESS_MISMATCH
-_NO_TLS = {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"}
 
 
 class Access:
@@ -92,20 +91,30 @@ def access_to(
 
 
 def read_password(path: Path) -> bytes:
-    """Returns the one line of a file.
+    """Returns the one line of a file or pipe, in UTF-8. Spaces are part of a password.
 
     Raises:
         ValueError: it cannot be read, or holds something else; the text says which.
     """
     try:
-        password = read_text(path).rstrip("\n")
-    except OSError as error:
-        raise ValueError(f"cannot read the password file {path}: {cause_of(error)}") from None
+        password = "\n".join(text_lines(io.BytesIO(read_secret_file(path)))).rstrip("\n")
+    except SecretFileError as error:
+        raise ValueError(f"cannot read the password file {error}") from None
     except TextError:
         raise ValueError(f"the password file {path} is no text: save it as UTF-8") from None
     if not password or "\n" in password:
-        raise ValueError(f"the password file {path} has to hold one line, the password")
+        lines = password.count("\n") + 1
+        found = f"it has {lines} lines" if password else "it is empty"
+        raise ValueError(f"the password file {path} has to hold one line, the password: {found}")
     return password.encode()
+
+
+def password_in_variable(name: str) -> bytes | None:
+    """Returns the password in an environment variable; None if that is empty or not set.
+
+    Line breaks at its end are left out, as in a file: Kubernetes fills variables from files.
+    """
+    return _as_bytes(name, os.environ.get(name, "").rstrip("\r\n")) or None
 
 
 def client_context(
@@ -126,62 +135,20 @@ def client_context(
         ValueError: a file cannot be used; the text says why.
     """
     if key is not None and cert is None:
-        raise ValueError(f"the key {key} needs its certificate too")
-    for path in (ca, cert, key, crl):
-        if path is not None:
-            try:
-                Path(path).open("rb").close()
-            except OSError as error:
-                raise ValueError(f"cannot read {path}: {cause_of(error)}") from None
-    try:
-        context = ssl.create_default_context(cafile=ca)
-    except ssl.SSLError:
-        raise ValueError(f"{ca} holds no certificate of an authority in PEM format") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes do, and Python from 3.13 on
-    if crl is not None:
-        try:
-            context.load_verify_locations(crl)
-        except ssl.SSLError:
-            raise ValueError(f"{crl} holds no list of revoked certificates in PEM format") from None
-        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+        raise ValueError("the key needs its certificate too")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if (key_log := os.environ.get("SSLKEYLOGFILE")) and not sys.flags.ignore_environment:
+        context.keylog_filename = key_log  # as in `ssl.create_default_context`
+    Trust.read(_path(ca), _path(crl)).load_into(context)
     if cert is not None:
-        _load_own_certificate(context, cert, key or cert)
+        KeyPair.read(Path(cert), _path(key)).load_into(context)
     return context
 
 
-def _load_own_certificate(context: ssl.SSLContext, cert: FilePath, key: FilePath) -> None:
-    def refuse_pass_phrase() -> NoReturn:  # OpenSSL would ask at the terminal
-        raise ValueError(f"{key} has a pass phrase: remove it with `openssl pkey`")
-
-    try:
-        context.load_cert_chain(cert, key, password=refuse_pass_phrase)
-    except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
-            raise ValueError(f"{key} is not the key of the certificate {cert}") from None
-        raise ValueError(
-            f"{cert} has to hold a certificate and {key} its private key, both in PEM format"
-        ) from None
+def _path(path: FilePath | None) -> Path | None:
+    return None if path is None else Path(path)
 
 
 def tls_problem(error: BaseException | None) -> str:
     """Returns why TLS with a node cannot work; empty if another attempt may succeed."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        problem = f"its certificate is not trusted ({error.verify_message.rstrip('.')})"
-        if error.verify_code in _WRONG_NAME:
-            return f"{problem}: connect to a name or address that the certificate holds"
-        if error.verify_code in WRONG_TIME:
-            return f"{problem}: renew it, or correct the clock of this machine"
-        if error.verify_code in UNKNOWN_AUTHORITY:
-            return f"{problem}: name the certificate of the authority that has signed it"
-        return problem
-    reason = (getattr(error, "reason", "") or "") if isinstance(error, ssl.SSLError) else ""
-    if reason in _NO_TLS:
-        return "it does not speak TLS"
-    alert = reason.partition("_ALERT_")[2].lower().replace("_", " ")
-    if alert == "certificate required":
-        return "it asks for a certificate of the client"
-    if "certificate" in alert or alert == "unknown ca":
-        return f"it does not trust the certificate of this client ({alert})"
-    if alert in {"handshake failure", "protocol version"}:
-        return f"it refuses the TLS handshake ({alert})"
-    return ""
+    return describe_to_client(error) if isinstance(error, ssl.SSLError) else ""

@@ -447,7 +447,7 @@ METRICS = (
     ),
     Metric(
         "quorate_certificate_expiry_timestamp_seconds{kind,subject}",
-        "With TLS: when a certificate (node, authority) or a list of revocations ends.",
+        "With TLS: when a certificate (node, public, authority) or a list of revocations ends.",
         lambda node: _expiries(node.status),
     ),
     Metric(

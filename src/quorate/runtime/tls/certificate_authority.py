@@ -192,7 +192,7 @@ class CertificateAuthority:
         return [_read(path, x509.load_pem_x509_certificate) for path in paths]
 
     def _lists(self) -> list[x509.CertificateRevocationList]:
-        return _read(self._crl, parse_revocation_lists) if self._crl.exists() else []
+        return _read(self._crl, _parse_revocation_lists) if self._crl.exists() else []
 
     def _revoked(self) -> dict[int, datetime]:
         """Returns the serial numbers that this authority has revoked, and when."""
@@ -251,7 +251,7 @@ class CertificateAuthority:
         return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
 
 
-def parse_revocation_lists(content: bytes) -> list[x509.CertificateRevocationList]:
+def _parse_revocation_lists(content: bytes) -> list[x509.CertificateRevocationList]:
     """Returns all lists in PEM format; raises `ValueError` if there is none, or one is damaged."""
     blocks = _REVOCATION_LIST.findall(content)
     if not blocks:

@@ -5,10 +5,10 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from msgspec.structs import replace
 
 from quorate.protocol.status import EXPIRY_WARNING_MS, CertificateStatus
+from quorate.runtime.tls.chains import chain_of
 from quorate.runtime.tls_settings import TlsFiles
 
 _LAST_SHARE = 5
@@ -36,13 +36,22 @@ def certificate_statuses(
         yield status if is_watched else replace(status, warning_ms=0)
 
 
+def public_statuses(
+    file: Path, presented: Sequence[x509.Certificate]
+) -> Iterator[CertificateStatus]:
+    """Describes the public certificate and its signer. Clients may not need those above it."""
+    for kind, held in zip(("public", "authority"), chain_of(presented, ()), strict=False):
+        period = held.not_valid_before_utc, held.not_valid_after_utc
+        yield _status(kind, held.subject, held.issuer, file, period, is_needed=True)
+
+
 def _describe(
     files: TlsFiles,
     presented: Sequence[x509.Certificate],
     trusted: Sequence[x509.Certificate],
     revocations: Sequence[x509.CertificateRevocationList],
 ) -> Iterator[CertificateStatus]:
-    chain = _chain(presented, trusted)
+    chain = chain_of(presented, trusted)
     for file, certificates in ((files.cert, presented), (files.ca, trusted)):
         for position, held in enumerate(certificates):
             kind = "node" if certificates is presented and position == 0 else "authority"
@@ -55,33 +64,6 @@ def _describe(
         if files.crl is not None and each.next_update_utc is not None:
             period, name = (each.last_update_utc, each.next_update_utc), each.issuer
             yield _status("revocations", name, name, files.crl, period, is_needed=each is newest)
-
-
-def _chain(
-    presented: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
-) -> list[x509.Certificate]:
-    """Returns the certificates from the node's own to the first trusted one, as OpenSSL would."""
-    chain = [presented[0]]
-    while chain[-1] not in trusted:
-        issuers = [
-            each for each in (*trusted, *presented) if each not in chain and _signs(each, chain[-1])
-        ]
-        if not issuers:
-            break
-        chain.append(max(issuers, key=lambda each: (each in trusted, each.not_valid_after_utc)))
-    return chain
-
-
-def _signs(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
-    if issuer.subject != certificate.issuer:
-        return False
-    try:
-        certificate.verify_directly_issued_by(issuer)
-    except InvalidSignature:
-        return False
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # OpenSSL knows more algorithms
-        pass
-    return True
 
 
 def _status(

@@ -1,21 +1,27 @@
-"""Makes the TLS contexts of a node from its files, and checks that they work."""
+"""Makes the TLS contexts of a node from its files, and checks that they work.
+
+A node may have a second, *public* certificate for clients and browsers. Other nodes also connect to
+its client port, and trust only the cluster's authority. They offer `NODE_PROTOCOL` in their hello,
+and get the node's own certificate.
+"""
 
 import ssl
+from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, Self
 
 from cryptography import x509
 
 from quorate.protocol.status import CertificateStatus
-from quorate.runtime.files.system_errors import cause_of
-from quorate.runtime.tls.certificate_authority import parse_revocation_lists
-from quorate.runtime.tls.certificate_statuses import certificate_statuses
-from quorate.runtime.tls.session import TlsSession, describe_distrust, describe_failure
+from quorate.runtime.tls.certificate_statuses import certificate_statuses, public_statuses
+from quorate.runtime.tls.chains import chain_of, parse_certificates, parse_revocations
+from quorate.runtime.tls.diagnosis import Diagnosis
+from quorate.runtime.tls.failures import describe_failure
+from quorate.runtime.tls.loading import KeyPair, Trust
+from quorate.runtime.tls.pem import PemFile
+from quorate.runtime.tls.session import NODE_PROTOCOL, TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 from quorate.wire.peer_certificate import Certificate, Serial
-
-_DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
-"""What `cryptography` raises for a damaged file. It parses a name only when that is used."""
 
 
 class TlsContexts(NamedTuple):
@@ -23,6 +29,8 @@ class TlsContexts(NamedTuple):
 
     Attributes:
         from_clients: accepts clients.
+        from_nodes: accepts other nodes at the client port; `from_clients` itself if there is no
+            public certificate.
         from_browsers: accepts clients of the HTTP port, also without a certificate.
         from_peers: accepts other nodes.
         to_peers: connects to other nodes. It checks no name: see `wire.peer_certificate`.
@@ -33,6 +41,7 @@ class TlsContexts(NamedTuple):
     """
 
     from_clients: ssl.SSLContext
+    from_nodes: ssl.SSLContext
     from_browsers: ssl.SSLContext
     from_peers: ssl.SSLContext
     to_peers: ssl.SSLContext
@@ -42,119 +51,124 @@ class TlsContexts(NamedTuple):
     statuses: tuple[CertificateStatus, ...]
 
 
+class _Presented(NamedTuple):
+    """A key with its certificates, each followed by its signer, as TLS 1.2 demands."""
+
+    pair: KeyPair
+    certificates: list[x509.Certificate]
+
+    @classmethod
+    def read(cls, cert: Path, key: Path) -> Self:
+        pair = KeyPair.read(cert, None if key == cert else key)
+        blocks = dict(zip(parse_certificates(cert, pair.chain), pair.chain, strict=True))
+        ordered = [*dict.fromkeys([*chain_of([*blocks], trusted=()), *blocks])]
+        return cls(pair._replace(chain=[blocks[each] for each in ordered]), ordered)
+
+
 def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContexts:
     """Reads the files.
 
     Raises:
         CertificateError: one cannot be used, or a node with the same files would refuse this one.
     """
-    presented, trusted = _certificates(files.cert), _certificates(files.ca)
-    revoked, revocations = (set(), []) if files.crl is None else _revocations(files.crl)
-    from_clients, from_peers = _context(files, is_server=True), _context(files, is_server=True)
-    to_peers, as_client = _context(files, is_server=False), _context(files, is_server=False)
+    node, trust = _Presented.read(files.cert, files.key), Trust.read(files.ca, files.crl)
+    assert trust.authorities is not None
+    trusted = parse_certificates(files.ca, trust.authorities.certificates)
+    crl = trust.revocations
+    revocations = [] if crl is None else parse_revocations(crl.path, crl.revocation_lists)
+
+    from_peers, to_peers = _accepting(trust, node, ssl.CERT_REQUIRED), _connecting(trust, node)
     to_peers.check_hostname = False
-    if not authenticates_clients:
-        from_clients.verify_mode = ssl.CERT_NONE
-    from_browsers = _context(files, is_server=True)
-    from_browsers.verify_mode = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
-    own = _handshake_with_itself(TlsSession(to_peers), TlsSession(from_peers), files)
-    statuses = certificate_statuses(
-        files, presented, trusted, revocations, authenticates_clients=authenticates_clients
-    )
+    diagnosis = Diagnosis(files.cert, node.certificates, files.ca, trusted, is_public=False)
+    own = _shake_hands(to_peers, from_peers, files.cert, diagnosis)
+    statuses = [
+        *certificate_statuses(
+            files,
+            node.certificates,
+            trusted,
+            revocations,
+            authenticates_clients=authenticates_clients,
+        )
+    ]
+
+    of_clients = ssl.CERT_REQUIRED if authenticates_clients else ssl.CERT_NONE
+    of_browsers = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
+    public = node
+    from_clients = from_nodes = _accepting(trust, node, of_clients)
+    if files.public_cert is not None:
+        public = _Presented.read(files.public_cert, files.public_key or files.public_cert)
+        _check_public(trust, public)
+        statuses += public_statuses(files.public_cert, public.certificates)
+        from_clients = _accepting(trust, public, of_clients)
+    as_client = _connecting(trust, node)
+    as_client.set_alpn_protocols([NODE_PROTOCOL])
     return TlsContexts(
         from_clients,
-        from_browsers,
+        from_nodes,
+        _accepting(trust, public, of_browsers),
         from_peers,
         to_peers,
         as_client,
         own,
-        frozenset(revoked),
+        _revoked(revocations),
         tuple(statuses),
     )
 
 
-def _context(files: TlsFiles, *, is_server: bool) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_mode = ssl.CERT_REQUIRED
-    # An intermediate authority can be trusted without trusting its root.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
-    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-    if is_server:
-        context.num_tickets = 0
-    if files.crl is not None:
-        context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-    for path in filter(None, (files.ca, files.crl)):
-        try:
-            context.load_verify_locations(path)
-        except OSError as error:
-            raise CertificateError(f"cannot use {path}: {error.strerror}") from error
-    _load_key(context, files)
+def _accepting(trust: Trust, own: _Presented, verify_mode: ssl.VerifyMode) -> ssl.SSLContext:
+    context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), trust, own)
+    context.verify_mode = verify_mode
+    context.num_tickets = 0
     return context
 
 
-def _load_key(context: ssl.SSLContext, files: TlsFiles) -> None:
-    def refuse_pass_phrase() -> NoReturn:  # OpenSSL would ask at the terminal
-        raise CertificateError(f"{files.key} has a pass phrase: remove it with `openssl pkey`")
-
-    if b"PRIVATE KEY-----" not in _read(files.key):
-        raise CertificateError(f"{files.key} holds no private key in PEM format")
-    try:
-        context.load_cert_chain(files.cert, files.key, password=refuse_pass_phrase)
-    except OSError as error:
-        problem = f"cannot use {files.cert} with the key {files.key}: {error.strerror}"
-        if getattr(error, "reason", "") in {"KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
-            problem = f"{files.key} is not the key of the certificate {files.cert}"
-        raise CertificateError(problem) from error
+def _connecting(trust: Trust, own: _Presented) -> ssl.SSLContext:
+    return _context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), trust, own)
 
 
-def _handshake_with_itself(client: TlsSession, server: TlsSession, files: TlsFiles) -> Certificate:
-    """Returns the node's certificate as other nodes see it, after a handshake in memory."""
+def _context(context: ssl.SSLContext, trust: Trust, own: _Presented) -> ssl.SSLContext:
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    # Renegotiation would be a handshake outside of the budget. Tickets skip checks of certificates.
+    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+    trust.load_into(context)
+    own.pair.load_into(context)
+    return context
+
+
+def _check_public(trust: Trust, public: _Presented) -> None:
+    """Connects as a client that trusts the certificate's signer, or else the certificate itself.
+
+    The authorities that the real clients trust are not known here.
+    """
+    path = public.pair.path
+    anchor = min(1, len(chain_of(public.certificates, trusted=())) - 1)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    Trust(PemFile(path, [public.pair.chain[anchor]]), None).load_into(client)
+    trusted = [public.certificates[anchor]]
+    diagnosis = Diagnosis(path, public.certificates, path, trusted, is_public=True)
+    _shake_hands(client, _accepting(trust, public, ssl.CERT_NONE), path, diagnosis)
+
+
+def _shake_hands(
+    connecting: ssl.SSLContext, accepting: ssl.SSLContext, cert: Path, diagnosis: Diagnosis
+) -> Certificate:
+    """Returns the accepting side's certificate as others see it, after a handshake in memory."""
+    client, server = TlsSession(connecting), TlsSession(accepting)
     try:
         while not (client.is_established and server.is_established):
             client.shake_hands(server.take_output())
             server.shake_hands(client.take_output())
     except ssl.SSLCertVerificationError as error:
-        raise CertificateError(f"{files.cert} is {describe_distrust(error)}") from error
+        raise CertificateError(diagnosis.explain(error)) from error
     except ssl.SSLError as error:
-        raise CertificateError(f"cannot use {files.cert}: {describe_failure(error)}") from error
-    return server.certificate()
+        raise CertificateError(f"cannot use {cert}: {describe_failure(error)}") from error
+    return client.certificate()
 
 
-def _certificates(path: Path) -> list[x509.Certificate]:
-    content = _read(path)
-    try:
-        certificates = x509.load_pem_x509_certificates(content)
-        for held in certificates:  # shows damage in the parts that are parsed at their first use
-            _ = held.subject.rfc4514_string(), held.issuer.rfc4514_string()
-            _ = held.not_valid_before_utc, held.not_valid_after_utc
-    except _DAMAGE as error:
-        raise CertificateError(f"{path} has to hold certificates in PEM format") from error
-    return certificates
-
-
-def _revocations(path: Path) -> tuple[set[Serial], list[x509.CertificateRevocationList]]:
-    """Returns the revoked certificates, and the lists in this file."""
-    content = _read(path)
-    problem = f"{path} has to hold lists of revocations (version 2) in PEM format, and nothing else"
-    if b"CERTIFICATE-----" in content:  # OpenSSL would trust a certificate there
-        raise CertificateError(problem)
+def _revoked(lists: Sequence[x509.CertificateRevocationList]) -> frozenset[Serial]:
     revoked: set[Serial] = set()
-    try:
-        lists = parse_revocation_lists(content)
-        for revocations in lists:
-            issuer = frozenset(str(part.value) for part in revocations.issuer)
-            revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
-            _ = revocations.issuer.rfc4514_string()
-            _ = revocations.last_update_utc, revocations.next_update_utc
-    except _DAMAGE as error:
-        raise CertificateError(problem) from error
-    return revoked, lists
-
-
-def _read(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        raise CertificateError(f"cannot read {path}: {cause_of(error)}") from error
+    for revocations in lists:
+        issuer = frozenset(str(part.value) for part in revocations.issuer)
+        revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
+    return frozenset(revoked)

@@ -7,6 +7,7 @@ its plain transport, and so its flow control.
 
 import contextlib
 import ssl
+import struct
 from typing import Any, Final
 
 from quorate.wire.peer_certificate import Certificate, Serial
@@ -19,10 +20,9 @@ OpenSSL's buffers never shrink, so they get no more than this at a time.
 MAX_BYTES_WITHOUT_DATA: Final = 4 * RECORD_BYTES
 """Records without data, such as changes of keys, take time that no other limit counts."""
 
-WRONG_TIME: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
-_NO_REVOCATION_LIST: Final = (3, 8, 11, 12)  # missing, badly signed, not yet valid, expired
-UNKNOWN_AUTHORITY: Final = (2, 7, 18, 19, 20, 21)  # no chain of signatures leads to a trusted one
-_WRONG_PURPOSE: Final = 26
+NODE_PROTOCOL: Final = "quorate-node"
+"""What a node offers by ALPN (RFC 7301) at the client port of another node. It grants nothing."""
+_RECORD_HEADER_BYTES: Final = 5
 
 
 class TlsSession:
@@ -128,37 +128,14 @@ def _parts(data: bytes | memoryview) -> list[memoryview]:
     return [view[start : start + RECORD_BYTES] for start in range(0, len(view), RECORD_BYTES)]
 
 
-def is_about_certificate(error: ssl.SSLError) -> bool:
-    """Whether one side does not trust the certificate of the other."""
-    reason = str(getattr(error, "reason", ""))
-    return "CERTIFICATE" in reason or reason.endswith(("ALERT_UNKNOWN_CA", "ALERT_DECRYPT_ERROR"))
+def is_from_node(hello: bytes) -> bool | None:
+    """Whether a connection's first bytes offer `NODE_PROTOCOL`; None until a record is complete.
 
-
-def describe_failure(error: ssl.SSLError) -> str:
-    """Returns what has failed with the other side. The same cause always has the same text."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is {describe_distrust(error)}"
-    reason = str(getattr(error, "reason", None) or error.strerror).lower().replace("_", " ")
-    if reason == "peer did not return a certificate":
-        return "it has no certificate"
-    alert = reason.partition(" alert ")[2]
-    if "certificate" in alert or alert == "unknown ca":
-        return f"it does not trust the certificate of this node ({alert})"
-    return f"TLS has failed ({reason})"
-
-
-def describe_distrust(error: ssl.SSLCertVerificationError) -> str:
-    """Returns why a certificate is not trusted, and what to do."""
-    advice = "replace it"
-    if error.verify_code in WRONG_TIME:
-        advice = "renew it, or correct the clock"
-    elif error.verify_code in UNKNOWN_AUTHORITY:
-        advice = (
-            "it needs the signature of an authority that this node trusts, and the certificates "
-            "of intermediate authorities behind it in its file"
-        )
-    elif error.verify_code in _NO_REVOCATION_LIST:
-        advice = "this node needs a current list of revocations from each authority"
-    elif error.verify_code == _WRONG_PURPOSE:
-        advice = "that of a node has to allow both serverAuth and clientAuth"
-    return f"not trusted ({error.verify_message}): {advice}"
+    Python lets a server choose its certificate by the host name, but not by ALPN.
+    """
+    size = int.from_bytes(hello[3:_RECORD_HEADER_BYTES])
+    if len(hello) < _RECORD_HEADER_BYTES + min(size, RECORD_BYTES):
+        return None
+    name = NODE_PROTOCOL.encode()
+    # The extension 16, its length, the length of its list, and the length of the one name.
+    return struct.pack(">HHHB", 16, len(name) + 3, len(name) + 1, len(name)) + name in hello

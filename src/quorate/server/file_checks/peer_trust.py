@@ -4,7 +4,7 @@ import socket
 import ssl
 
 from quorate.protocol.addresses import parse_address
-from quorate.runtime.tls.session import describe_failure, is_about_certificate
+from quorate.runtime.tls.failures import describe_failure, is_about_certificate
 
 TIMEOUT_S = 5.0
 

@@ -18,7 +18,8 @@ from typing import Protocol, cast
 from quorate.node.auth.failed_logins import origin_of
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.tcp import acknowledge_now
-from quorate.runtime.tls.session import RECORD_BYTES, TlsSession, describe_failure
+from quorate.runtime.tls.failures import describe_failure
+from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.process.setup import report_failure
 from quorate.wire.peer_link import TLS_FIRST_BYTE
@@ -46,7 +47,7 @@ class Handshakes:
     """The pending connections of one port.
 
     Args:
-        context: returns the present TLS context.
+        context: returns the TLS context for the first bytes of a connection; None if it needs more.
         successor: makes the protocol for a connection; its argument is None for plain text.
         plain_refusal: the answer to plain text; None if that is accepted.
         limit: the most pending connections.
@@ -55,7 +56,7 @@ class Handshakes:
 
     def __init__(
         self,
-        context: Callable[[], ssl.SSLContext],
+        context: Callable[[bytes], ssl.SSLContext | None],
         successor: Callable[[TlsSession | None], Successor],
         *,
         plain_refusal: bytes | None,
@@ -206,7 +207,7 @@ class _Handshake(asyncio.BufferedProtocol):
         if self._read_bytes > MAX_HANDSHAKE_BYTES:
             self.expire("its TLS handshake is too long")
         elif nbytes and not self._is_refused:
-            self._input = self._owner.buffer[:nbytes].tobytes()
+            self._input += self._owner.buffer[:nbytes]
             self._transport.pause_reading()
             self._uses_tls = self._uses_tls or self._input.startswith(TLS_FIRST_BYTE)
             if self._uses_tls:
@@ -219,7 +220,10 @@ class _Handshake(asyncio.BufferedProtocol):
 
     def compute_step(self) -> None:
         """Processes the input. Runs in the other thread, while the event loop leaves it alone."""
-        self._session = self._session or TlsSession(self._owner.context())
+        if self._session is None:
+            if (context := self._owner.context(self._input)) is None:
+                return
+            self._session = TlsSession(context)
         try:
             self._session.shake_hands(self._input)
         except ssl.SSLError as error:
@@ -228,8 +232,10 @@ class _Handshake(asyncio.BufferedProtocol):
 
     def finish_step(self) -> None:
         """Sends what was computed."""
-        assert self._session is not None
         if self._transport.is_closing():
+            return
+        if self._session is None:
+            self._transport.resume_reading()
             return
         if self._failure:
             self._refuse(self._session.take_output(), self._failure)

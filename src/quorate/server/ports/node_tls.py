@@ -12,6 +12,8 @@ from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import CertificateStatus
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
+from quorate.runtime.tls.session import is_from_node
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
 from quorate.server.process.setup import report_failure
 from quorate.wire.peer_certificate import Certificate, why_unproven
@@ -53,6 +55,14 @@ class NodeTls:
     def accepts_plain_text(self) -> bool:
         """Whether clients and other nodes may connect without TLS."""
         return self.settings.mode != "require"
+
+    def from_clients(self, hello: bytes) -> ssl.SSLContext | None:
+        """Returns the context for a connection to the client port; None if it needs more bytes."""
+        contexts = self.contexts
+        is_node = contexts.from_clients is not contexts.from_nodes and is_from_node(hello)
+        if is_node is None:
+            return None
+        return contexts.from_nodes if is_node else contexts.from_clients
 
     def to_peers(self) -> ssl.SSLContext | None:
         """Returns the context for a link to another node; None for plain text."""
@@ -116,18 +126,20 @@ class NodeTls:
             return False
         self.contexts = await in_background(self._load)
         self._contents, self._next_warning_ms = contents, 0
-        own = self.contexts.statuses[0]
-        log.info(
-            "the files for TLS were read anew: %s is valid until %s", own.file, format_end(own)
-        )
+        validities = [
+            f"{status.file} is valid until {format_end(status)}"
+            for status in self.contexts.statuses
+            if status.kind in {"node", "public"}
+        ]
+        log.info("the files for TLS were read anew: %s", ", and ".join(validities))
         return True
 
     def _read_contents(self) -> list[bytes]:
         contents = []
         for path in filter(None, self.settings.find_files(self._node)):
             try:
-                contents.append(path.read_bytes())
-            except OSError:  # `_load` reports it
+                contents.append(read_secret_file(path))
+            except SecretFileError:  # `_load` reports it
                 contents.append(b"")
         return contents
 

@@ -152,7 +152,7 @@ class PeerLinks:
         if tls is not None:
             refusal = PeerConnection(hello).refuse(_NEEDS_TLS)
             self._handshakes = Handshakes(
-                lambda: tls.contexts.from_peers,
+                lambda _hello: tls.contexts.from_peers,
                 self._new_incoming,
                 plain_refusal=None if tls.accepts_plain_text else refusal,
                 limit=handshake_limit(),

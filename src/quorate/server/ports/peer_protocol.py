@@ -13,7 +13,8 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.tcp import keep_alive
-from quorate.runtime.tls.session import TlsSession, describe_failure
+from quorate.runtime.tls.failures import describe_failure
+from quorate.runtime.tls.session import TlsSession
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.wire.clock_message import ClockMessage
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError

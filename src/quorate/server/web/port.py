@@ -50,7 +50,7 @@ async def serving_http(
             await listeners.accept(new_stream)
         else:
             handshakes = Handshakes(
-                lambda: tls.contexts.from_browsers,
+                lambda _hello: tls.contexts.from_browsers,
                 new_stream,
                 plain_refusal=None,
                 limit=limit,
