@@ -1,13 +1,15 @@
-"""The tables of the Clerk's and the handles' methods on the page of the Python API."""
+"""The tables of methods on the page of the Python API: Clerk, handles and temporary clusters."""
 
 import inspect
 import re
 from collections.abc import Callable
 from pathlib import Path
+from types import MethodType
 
 from scripts.reference import REFERENCE
 
 from quorate import Clerk
+from quorate.testing import TemporaryCluster, TemporaryNode
 
 PAGE = REFERENCE / "python.md"
 TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MULTILINE)
@@ -15,12 +17,12 @@ TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MU
 HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct", "stream")
 
 
-def row(name: str, method: Callable[..., object]) -> str:
-    """Returns the signature without types and `timeout`, and the docstring up to its sections."""
+def row(name: str, method: Callable[..., object], hidden: str = "timeout") -> str:
+    """Returns the signature without types and `hidden`, and the docstring up to its sections."""
     parameters = [
         parameter.replace(annotation=parameter.empty)
         for parameter in inspect.signature(method).parameters.values()
-        if parameter.name != "timeout"
+        if parameter.name != hidden
     ]
     text = re.split(r"\n\n\w+:\n", inspect.getdoc(method) or "")[0]
     assert text, f"{name} has no docstring"
@@ -32,10 +34,22 @@ def rows(instance: object) -> str:
     return "".join(row(name, method) for name, method in methods if not name.startswith("_"))
 
 
+def rows_of_class(cls: type) -> str:
+    """Returns a class's properties and methods, in the order of its source."""
+    return "".join(
+        f"| `{name}` | {inspect.getdoc(member)} |\n"
+        if isinstance(member, property)
+        else row(name, MethodType(member, cls), hidden="")
+        for name, member in vars(cls).items()
+        if not name.startswith("_")
+    )
+
+
 def pages() -> dict[Path, str]:
     with Clerk("127.0.0.1:7001") as clerk:  # it would connect only at its first call
         instances = [clerk, *(getattr(clerk, kind)("key") for kind in HANDLES)]
         tables = {type(instance).__name__: rows(instance) for instance in instances}
+    tables |= {cls.__name__: rows_of_class(cls) for cls in (TemporaryCluster, TemporaryNode)}
     text = TABLE.sub(lambda found: found[1] + tables.pop(found[2]), PAGE.read_text("utf-8"))
     assert not tables, f"{PAGE} has no table for {list(tables)}"
     return {PAGE: text}

@@ -17,7 +17,10 @@ A transaction reads and writes through a `Transaction` or an `AsyncTransaction`.
 that package, so `import *` leaves them out. `from quorate import redis` replaces `import redis`.
 
 `ReplicatedMachine` runs a state machine of your own on several nodes. `quorate.replica` has the
-parts of such a machine, and `quorate.raft` the algorithm alone.
+parts of such a machine, and `quorate.raft` the algorithm alone. `quorate.testing` runs real nodes
+for your tests.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if Quorate was imported before it started.
 """
 
 from importlib import import_module

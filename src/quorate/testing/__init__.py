@@ -1,7 +1,12 @@
-"""The tools that test Quorate and check its guarantees. Servers and clients never import it.
+"""Tools for tests: those of your program, and those of Quorate. Servers and clients never use it.
+
+`TemporaryCluster` runs real nodes for the length of a `with` block, and can kill, pause and cut off
+each `TemporaryNode`. With pytest, the fixtures `quorate_node` and `quorate_cluster` give them to a
+test. docs/develop/testing.md has examples.
 
 | folder | command | what it does |
 |---|---|---|
+| `temporary` | | runs real nodes for your tests |
 | `simulator` | | runs whole clusters in virtual time, with faults drawn from a seed |
 | `swarm` | `quorate swarm` | runs thousands of simulated clusters, draws one on a page |
 | `lab` | `quorate lab` | runs the course's tests over the production code |
@@ -9,6 +14,33 @@
 | `demo` | `quorate demo` | kills real servers under load, then checks every write |
 | `checker` | `quorate check` | decides whether a recorded history is linearizable |
 
-`simulator` and `checker` are libraries that the others use. docs/internals/testing.md explains what
-each tool checks.
+`simulator` and `checker` are libraries that the commands use. docs/internals/testing.md explains
+what each command checks.
 """
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from quorate.testing.temporary.cluster import TemporaryCluster
+    from quorate.testing.temporary.node import TemporaryNode
+    from quorate.tools.local_cluster.cluster_file import LocalClusterError
+
+__all__ = ["LocalClusterError", "TemporaryCluster", "TemporaryNode"]
+
+_HOMES = {
+    "LocalClusterError": "quorate.tools.local_cluster.cluster_file",
+    "TemporaryCluster": "quorate.testing.temporary.cluster",
+    "TemporaryNode": "quorate.testing.temporary.node",
+}
+"""A name is imported at its first use, because every run of pytest imports this module."""
+
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an attribute
+
+    def __getattr__(name: str) -> object:
+        if name not in _HOMES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return getattr(import_module(_HOMES[name]), name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})

@@ -1,5 +1,6 @@
 """Finds and reserves free TCP ports of this machine's loopback address."""
 
+import atexit
 import random
 import socket
 import time
@@ -74,3 +75,10 @@ def reserve(port: int) -> bool:
     if len(_reserved) > _MAX_RESERVED:
         _reserved.popleft().close()
     return True
+
+
+@atexit.register
+def _release_all() -> None:
+    """Closes the reservations, each of which would cause a `ResourceWarning` at the exit."""
+    while _reserved:
+        _reserved.pop().close()

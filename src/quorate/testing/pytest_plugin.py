@@ -1,0 +1,113 @@
+"""The fixtures for pytest, which finds this module by its entry point.
+
+Every run of pytest loads it wherever Quorate is installed. So it imports the rest of Quorate only
+inside fixtures, and uses only what old releases of pytest have too.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from importlib.machinery import ModuleSpec, PathFinder
+from typing import TYPE_CHECKING
+
+import pytest
+
+from quorate import testing
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+_OPTIONS = "quorate_serve_options"
+
+
+class _PlainImporter:
+    """Imports Quorate's modules as they are.
+
+    pytest rewrites the assertions of every package that has a plugin. That would compile each
+    module again, and make the assertions of a simulated or embedded node slower.
+    """
+
+    def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.startswith("quorate.") else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    importer = _PlainImporter()
+    sys.meta_path.insert(0, importer)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(importer))
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini(_OPTIONS, "options of `quorate serve` for the fixtures' nodes", type="args")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    """Adds to a failed test's report the logs of the nodes in any of its fixtures."""
+    if call.excinfo is None or call.when == "teardown":
+        return
+    if "quorate.testing.temporary.cluster" not in sys.modules:
+        return
+    nodes: list[testing.TemporaryNode] = []
+    for value in (getattr(item, "funcargs", None) or {}).values():
+        if isinstance(value, testing.TemporaryNode):
+            nodes.append(value)
+        elif isinstance(value, testing.TemporaryCluster):
+            with contextlib.suppress(RuntimeError):  # it does not run
+                nodes += value.nodes
+    for node in dict.fromkeys(nodes):
+        with contextlib.suppress(RuntimeError):  # its cluster has ended
+            item.add_report_section(call.when, f"Quorate node {node.id}", node.report())
+
+
+# ---------------------------------------------------------------------- real processes
+
+
+@pytest.fixture
+def quorate_node(_quorate_single: testing.TemporaryCluster) -> Iterator[testing.TemporaryNode]:
+    """A Quorate node that the tests share. It runs and is clean at the start of each test."""
+    with _quorate_single.fresh() as cluster:
+        yield cluster.nodes[0]
+
+
+@pytest.fixture
+def quorate_cluster(
+    quorate_session_cluster: testing.TemporaryCluster,
+) -> Iterator[testing.TemporaryCluster]:
+    """Three Quorate nodes that the tests share. They are whole and clean for each test."""
+    with quorate_session_cluster.fresh() as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def quorate_session_node(_quorate_single: testing.TemporaryCluster) -> testing.TemporaryNode:
+    """The node of `quorate_node` without the cleaning, for fixtures of a wider scope."""
+    return _quorate_single.nodes[0]
+
+
+@pytest.fixture(scope="session")
+def quorate_session_cluster(
+    pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[testing.TemporaryCluster]:
+    """The cluster of `quorate_cluster` without the cleaning, for fixtures of a wider scope."""
+    with _new_cluster(3, pytestconfig, tmp_path_factory) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def _quorate_single(
+    pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[testing.TemporaryCluster]:
+    with _new_cluster(1, pytestconfig, tmp_path_factory) as cluster:
+        yield cluster
+
+
+def _new_cluster(
+    nodes: int, config: pytest.Config, directories: pytest.TempPathFactory
+) -> testing.TemporaryCluster:
+    # In pytest's directory, which a later run removes if this one is killed.
+    return testing.TemporaryCluster(
+        nodes, serve_options=config.getini(_OPTIONS), parent_dir=directories.getbasetemp()
+    )

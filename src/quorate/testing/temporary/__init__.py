@@ -1,0 +1,1 @@
+"""Clusters of real processes for the tests of programs that use Quorate."""

@@ -1,0 +1,292 @@
+"""Runs the processes and proxies of a `TemporaryCluster`, and keeps track of their faults."""
+
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from quorate.client.connection.ask import (
+    AccessRefusedError,
+    NoAnswerError,
+    leader_among,
+    read_status,
+)
+from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
+from quorate.runtime.net.local_ports import free_ports
+from quorate.testing.proxies import Proxies
+from quorate.testing.temporary.cleaning import CleanState
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
+
+TIMEOUT_S = 60.0
+"""For a start, a stop or an election; long enough for a machine that is very busy."""
+
+_PROGRAM = (sys.executable, "-P", "-m", "quorate.testing.temporary.server")
+_STATUS_TIMEOUT_S = 2.0
+_CLEANING_ATTEMPTS = 3
+_POLL_S = 0.02
+
+
+class Supervisor:
+    """A local cluster behind proxies. All its coroutines run on one event loop.
+
+    Args:
+        directory: an empty directory.
+        nodes: the number of nodes.
+        serve_options: additional options of `quorate serve`.
+
+    Attributes:
+        members: the nodes by their ids. Their addresses never change.
+    """
+
+    def __init__(self, directory: Path, nodes: int, serve_options: Sequence[str]) -> None:
+        ports = free_ports(2 * nodes)
+        file = ClusterFile.of_ports(ports[:nodes], ports[nodes:])
+        self.members = {member.id: member for member in file.members}
+        self._table_path = directory / "proxies.json"
+        self._directory = directory / "cluster"
+        self._serve_options = serve_options
+        self._local = self._new_local_cluster(file)
+        self._proxies = Proxies(file.members)
+        self._clean_state: CleanState | None = None
+        self._groups = [set(self.members)]  # only nodes of one group reach each other
+        self._paused: set[NodeId] = set()
+        self._ended: dict[NodeId, str] = {}  # how each node that does not run has ended
+        self._log_starts: dict[NodeId, int] = {}
+
+    # ------------------------------------------------------------------ the whole cluster
+
+    async def open_proxies(self) -> None:
+        (await self._proxies.open()).save(self._table_path)
+
+    async def found(self) -> None:
+        """Starts all nodes of a new cluster, and waits until they serve."""
+        await self.start(*self.members)
+        try:
+            self._clean_state = await CleanState.read(self._local.servers)
+        except NoAnswerError as error:
+            raise LocalClusterError(f"the new cluster does not serve: {error}") from None
+
+    async def reset(self) -> None:
+        """Ends all faults and cleans the cluster; founds a new one if that is impossible."""
+        if not await self._clean():
+            await self._replace()
+        self._log_starts = {
+            node: self._local.log_path(node).stat().st_size for node in self.members
+        }
+
+    async def close(self) -> None:
+        self._kill_all()
+        await self._proxies.close()
+
+    async def _clean(self) -> bool:
+        if self._clean_state is None:
+            return False
+        await self.heal()
+        for node in self._paused & set(self._running()):
+            await self.resume(node)
+        try:
+            await self.start(*(set(self.members) - set(self._running())))
+            members = (await self.wait_for_leader(TIMEOUT_S)).members
+        except LocalClusterError:  # such as a password, or a damaged data directory
+            return False
+        if [(m.id, m.client_address, m.votes) for m in sorted(members, key=lambda m: m.id)] != [
+            (m.id, m.client, True) for m in self.members.values()
+        ]:
+            return False
+        for _ in range(_CLEANING_ATTEMPTS):  # an election may interrupt it
+            try:
+                await self._clean_state.restore()
+            except NoAnswerError:
+                continue
+            return True
+        return False
+
+    async def _replace(self) -> None:
+        self._kill_all()
+        self._clean_state = None
+        self._log_starts.clear()
+        await self.heal()
+        shutil.rmtree(self._directory)
+        file = ClusterFile.of_ports(
+            [parse_address(member.client).port for member in self.members.values()],
+            [parse_address(member.peer).port for member in self.members.values()],
+        )
+        self._local = self._new_local_cluster(file)
+        await self.found()
+
+    def _new_local_cluster(self, file: ClusterFile) -> LocalCluster:
+        file.save(self._directory)
+        program = (*_PROGRAM, str(self._table_path))
+        return LocalCluster(
+            self._directory, file, serve_options=self._serve_options, program=program
+        )
+
+    def _kill_all(self) -> None:
+        self._local.kill(*self._local.running)
+        self._local.stop()
+        self._paused.clear()
+
+    # ------------------------------------------------------------------ processes
+
+    async def start(self, *nodes: NodeId) -> None:
+        """Starts nodes, and waits until they answer and, if there is a majority, for a leader."""
+        for node in nodes:
+            if node in self._running():
+                raise RuntimeError(f"cannot start node {node}: it is {self._state(node)}")
+            self._local.start_node(node)
+            self._ended.pop(node, None)
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                for node in nodes:
+                    while await self._status(node) is None:
+                        self._check_started(nodes)
+                        await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            raise LocalClusterError(f"a node has not started within {TIMEOUT_S:g} s") from None
+        if self._majority() & set(nodes):
+            await self.wait_for_leader(TIMEOUT_S)
+
+    async def kill(self, node: NodeId) -> None:
+        self._require(node, "kill", "running", "paused")
+        self._local.kill(node)
+        self._paused.discard(node)
+        self._ended[node] = "killed"
+
+    async def stop(self, node: NodeId) -> None:
+        self._require(node, "stop", "running")
+        self._local.begin_stop(node)
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                while node in self._running():  # noqa: ASYNC110 - another process
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            raise LocalClusterError(f"node {node} has not stopped within {TIMEOUT_S:g} s") from None
+        self._ended[node] = "stopped"
+
+    async def pause(self, node: NodeId) -> None:
+        self._require(node, "pause", "running")
+        pid = self._local.pid(node)
+        os.kill(pid, signal.SIGSTOP)
+        os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222 - at once
+        self._paused.add(node)
+
+    async def resume(self, node: NodeId) -> None:
+        self._require(node, "resume", "paused")
+        os.kill(self._local.pid(node), signal.SIGCONT)
+        self._paused.remove(node)
+
+    async def is_running(self, node: NodeId) -> bool:
+        return node in self._running()
+
+    def _running(self) -> list[NodeId]:
+        """Returns the nodes that have a process, and records why the others have ended."""
+        running = self._local.running
+        for node, reason in self._local.take_exits():
+            self._ended[node] = f"down ({reason})"
+            self._paused.discard(node)
+        return [node for node in running if node not in self._ended]
+
+    def _state(self, node: NodeId) -> str:
+        if node not in self._running():
+            return self._ended.get(node, "not started")
+        return "paused" if node in self._paused else "running"
+
+    def _require(self, node: NodeId, action: str, *states: str) -> None:
+        if (state := self._state(node)) not in states:
+            raise RuntimeError(f"cannot {action} node {node}: it is {state}")
+
+    def _check_started(self, nodes: Sequence[NodeId]) -> None:
+        for node in nodes:
+            if node not in self._running():
+                raise LocalClusterError(f"node {node} did not start: it is {self._state(node)}")
+
+    # ------------------------------------------------------------------ links
+
+    async def cut_off(self, nodes: set[NodeId]) -> None:
+        for proxy in self._proxies.between(nodes, self.members.keys() - nodes):
+            proxy.block()
+        parts = (part for group in self._groups for part in (group & nodes, group - nodes))
+        self._groups = [part for part in parts if part]
+
+    async def heal(self) -> None:
+        for proxy in self._proxies.all:
+            proxy.reset()
+        self._groups = [set(self.members)]
+
+    # ------------------------------------------------------------------ the leader
+
+    async def wait_for_leader(self, timeout_s: float) -> NodeStatus:
+        """Waits until all nodes of the working majority follow one of them; returns its status.
+
+        What the nodes report is not enough: for a while after a fault, they name the old leader.
+        """
+        try:
+            async with asyncio.timeout(timeout_s):
+                while (leader := await self._agreed_leader()) is None:  # noqa: ASYNC110 - other processes
+                    await asyncio.sleep(_POLL_S)
+        except TimeoutError:
+            raise LocalClusterError(
+                f"the nodes have not agreed on a leader within {timeout_s:g} s: {self._faults()}"
+            ) from None
+        return leader
+
+    async def _agreed_leader(self) -> NodeStatus | None:
+        nodes = sorted(self._majority())
+        if not nodes:
+            raise LocalClusterError(f"there can be no leader without a majority: {self._faults()}")
+        statuses = dict(zip(nodes, await asyncio.gather(*map(self._status, nodes)), strict=True))
+        leader = leader_among(list(statuses.values()))
+        if leader is None:
+            return None
+        members = {member.id for member in leader.members}
+        agree = all(
+            status is not None and (status.leader, status.term) == (leader.id, leader.term)
+            for node, status in statuses.items()
+            if node in members
+        )
+        return leader if agree else None
+
+    def _majority(self) -> set[NodeId]:
+        """Returns the nodes that work and reach each other, if they are a majority."""
+        working = set(self._running()) - self._paused
+        largest = max((group & working for group in self._groups), key=len)
+        return largest if 2 * len(largest) > len(self.members) else set()
+
+    async def _status(self, node: NodeId) -> NodeStatus | None:
+        try:
+            return await read_status(self.members[node].client, timeout_s=_STATUS_TIMEOUT_S)
+        except AccessRefusedError as error:
+            raise LocalClusterError(
+                f"{error} The cluster is watched as the user `default`, without a password: leave "
+                "that user as it is, and test logins with other users"
+            ) from None
+        except NoAnswerError:
+            return None
+
+    # ------------------------------------------------------------------ reports
+
+    async def describe(self, node: NodeId) -> str:
+        return self._describe(node)
+
+    async def log(self, node: NodeId) -> str:
+        """Returns what a node has logged since the last `reset`."""
+        try:
+            with self._local.log_path(node).open("rb") as log:
+                log.seek(self._log_starts.get(node, 0))
+                return log.read().decode(errors="replace")
+        except FileNotFoundError:  # it was never started
+            return ""
+
+    def _describe(self, node: NodeId) -> str:
+        (group,) = (group for group in self._groups if node in group)
+        others = ", ".join(map(str, sorted(self.members.keys() - group)))
+        return f"node {node} is {self._state(node)}{others and f' and cut off from {others}'}"
+
+    def _faults(self) -> str:
+        return "; ".join(map(self._describe, self.members))
