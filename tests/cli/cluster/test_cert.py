@@ -1,19 +1,24 @@
 """`quorate cert`, judged by OpenSSL with the strict rules of Python 3.13."""
 
 import contextlib
+import shlex
 import shutil
 import ssl
 import subprocess
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from quorate.admin.errors import CommandFailure
 from quorate.cli.cluster.cert import cert
+from quorate.cli.serve.command import serve
+from quorate.cli.serve.options import ServeOptions, server_config
 from quorate.client.connection.access import client_context, read_password, tls_problem
 from quorate.runtime.tls.contexts import load_contexts
 from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.ports.node_tls import NodeTls
 
 CLUSTER = "cluster --initialize a/ü --member 1=10.0.0.1:1,Db1.test:2 --member 2=[::1]:1,[::1]:2"
 
@@ -92,6 +97,24 @@ def test_members_from_configuration_file():
     Path("node.toml").write_text('id = 7\nmembers = "7=db7.test:1,db7.test:2"')
     assert "--config node.toml" in run("cluster --cluster c --config node.toml --host all.test")
     handshake("tls/node-7", "all.test")
+
+
+@pytest.mark.parametrize(
+    ("content", "members"),
+    [
+        (None, "--member 1=db1.test:1,db1.test:2"),
+        ('members = "1=db1.test:1,db1.test:2"', ""),
+        ('data_dir = "mine"', "--member 1=db1.test:1,db1.test:2"),
+    ],
+)
+def test_printed_command_is_complete(content, members):
+    Path("node.toml").write_text(content or "")
+    printed = run(f"cluster --cluster c {members} {'--config node.toml' if content else ''}")
+    command = printed.replace("\\\n", "").partition("quorate serve")[2].splitlines()[0]
+    given = serve.make_context("serve", shlex.split(command)).params
+    config = server_config(msgspec.convert(given, ServeOptions))
+    assert config.data_dir == ("mine" if "mine" in (content or "") else "data-1")
+    NodeTls(config.tls, config.node, config.peer_address).set_cluster(config.initialize)
 
 
 def test_revocation_covers_earlier_certificates_and_no_later_one():

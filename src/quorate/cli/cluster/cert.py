@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.node_options import (
@@ -157,13 +158,19 @@ def _print_steps(
     tls = f"--tls-dir {shlex.quote(str(folder))}"
     password_file = shlex.quote(str(password))
     given = [("--member", f"{m.id}={m.peer_address},{m.client_address}") for m in members]
+    ctx = click.get_current_context()
+    configured = ctx.default_map or {}
+    if ctx.get_parameter_source("members") is ParameterSource.DEFAULT_MAP:
+        given = []
+    if config is not None:
+        given.insert(0, ("--config", str(config)))
     for member in members:
         files = f"ca.crt, node-{member.id}.crt, node-{member.id}.key and {password.name}"
         host = parse_address(member.peer_address).host
-        own = [("--data-dir", f"data-{member.id}"), *given]
+        own = [] if "data_dir" in configured else [("--data-dir", f"data-{member.id}")]
         lines = [
             f"  quorate serve --id {member.id} --initialize {shlex.quote(cluster_id)}",
-            *map(shlex.join, own if config is None else [("--config", str(config))]),
+            *map(shlex.join, own + given),
             f"{tls} --admin-password-file {password_file}",
         ]
         click.echo(f"\nCopy {files} into {folder} on {host}, and run there:")
