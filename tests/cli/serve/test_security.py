@@ -21,6 +21,8 @@ def config(*arguments):
         (["--tls-cert=c"], "TLS needs --tls-ca and --tls-key too"),
         (["--tls-mode=require"], "TLS needs"),
         (["--tls-auth-clients"], "TLS needs"),
+        (["--tls-public-cert=c"], "the nodes need certificates for each other"),
+        (["--tls-dir=d", "--tls-public-key=k"], "needs --tls-public-cert"),
         (["--tls-dir="], "--tls-dir takes a path"),
         (["--reset-admin"], "needs the new password"),
         (["--admin-password-file=missing"], "No such file"),

@@ -1,27 +1,15 @@
 """Which certificates of a node give a finding, and when."""
 
-from datetime import UTC, datetime, timedelta
+import time
 from pathlib import Path
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
+from tests.runtime.tls.pki import make
 
 from quorate.runtime.tls.certificate_statuses import certificate_statuses
 from quorate.runtime.tls_settings import TlsFiles
 
-NOW = datetime(2030, 1, 1, tzinfo=UTC)
 FILES = TlsFiles(Path("ca.crt"), Path("node.crt"), Path("node.key"), None)
-
-
-def make(name, signer=None, *, days=(-1, 900), key=None):
-    key = key or ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name.from_rfc4514_string(f"CN={name}")
-    issuer, issuer_key = (subject, key) if signer is None else (signer[0].subject, signer[1])
-    first, last = (NOW.replace(tzinfo=None) + timedelta(days=each) for each in days)
-    draft = x509.CertificateBuilder(issuer, subject, key.public_key(), 1, first, last)
-    return draft.sign(issuer_key, hashes.SHA256()), key
 
 
 def due(presented, trusted, *, of_clients=False):
@@ -32,7 +20,7 @@ def due(presented, trusted, *, of_clients=False):
         (),
         authenticates_clients=of_clients,
     )
-    return [each.subject for each in statuses if each.is_due(int(NOW.timestamp()) * 1000)]
+    return [each.subject for each in statuses if each.is_due(time.time_ns() // 1_000_000)]
 
 
 @pytest.mark.parametrize(

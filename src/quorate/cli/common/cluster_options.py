@@ -1,7 +1,6 @@
 """The options of all commands that talk to a cluster: its servers, TLS and the login."""
 
 import functools
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ from click.core import ParameterSource
 from quorate.admin.access_advice import ACCESS_ADVICE, PASSWORD_VARIABLE
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory
+from quorate.cli.common.password_variable import with_password_from
 from quorate.client.connection.access import ANONYMOUS, access_to, client_context, read_password
 from quorate.client.core.urls import Urls, parse_urls
 
@@ -94,9 +94,9 @@ def _add_options(
             password = None if password_file is None else read_password(password_file)
         except ValueError as error:
             raise CommandFailure(str(error), ExitStatus.USAGE) from error
-        access = access_to(
-            servers, user, password or os.environ.get(PASSWORD_VARIABLE) or None, context
-        )
+        access = access_to(servers, user, password, context)
+        if password is None:
+            access = with_password_from(PASSWORD_VARIABLE, access, servers.servers)
         return command(servers=servers.servers, access=access, **others)
 
     for name, settings in reversed(options.items()):

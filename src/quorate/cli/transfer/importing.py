@@ -16,6 +16,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Directory, Seconds, Size
+from quorate.cli.common.password_variable import with_password_from
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.cli.transfer.import_console import ImportConsole
 from quorate.cli.transfer.import_source import Server, parse_source
@@ -190,8 +191,10 @@ def _source_of(server: Server, options: dict[str, Any]) -> Source:
         password = None if password_file is None else read_password(password_file)
     except ValueError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from None
-    secret = password or os.environ.get(SOURCE_PASSWORD_VARIABLE) or None
-    return Source(server.address, Access(options["source_user"] or server.user, secret, context))
+    access = Access(options["source_user"] or server.user, password, context)
+    if password is None:
+        access = with_password_from(SOURCE_PASSWORD_VARIABLE, access, [server.address])
+    return Source(server.address, access)
 
 
 def _check_cluster(target: Target, console: ImportConsole, *, replace: bool) -> None:

@@ -10,7 +10,6 @@ from quorate.client.core.urls import Urls
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.files.text_files import TextError, text_lines
 from quorate.runtime.tls.failures import describe_to_client
-from quorate.runtime.tls.loading import KeyPair, Trust
 
 FilePath = str | os.PathLike[str]
 
@@ -97,16 +96,27 @@ def read_password(path: Path) -> bytes:
         ValueError: it cannot be read, or holds something else; the text says which.
     """
     try:
-        password = "\n".join(text_lines(io.BytesIO(read_secret_file(path)))).rstrip("\n")
+        content = read_secret_file(path)
     except SecretFileError as error:
         raise ValueError(f"cannot read the password file {error}") from None
+    try:
+        password = "\n".join(text_lines(io.BytesIO(content))).rstrip("\n")
     except TextError:
-        raise ValueError(f"the password file {path} is no text: save it as UTF-8") from None
+        slip = _wrong_kind(content) or "save it as UTF-8"
+        raise ValueError(f"the password file {path} is no text: {slip}") from None
     if not password or "\n" in password:
         lines = password.count("\n") + 1
-        found = f"it has {lines} lines" if password else "it is empty"
-        raise ValueError(f"the password file {path} has to hold one line, the password: {found}")
+        slip = (_wrong_kind(content) or f"it has {lines} lines") if password else "it is empty"
+        raise ValueError(f"the password file {path} has to hold one line, the password: {slip}")
     return password.encode()
+
+
+def _wrong_kind(content: bytes) -> str:
+    """Says what a password file is instead, such as still encrypted; empty if that is unknown."""
+    from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of  # noqa: PLC0415
+
+    kind = kind_of(content[:HEAD_BYTES])
+    return "" if kind.is_text or kind is FileKind.BINARY else f"it is {kind.describe()}"
 
 
 def password_in_variable(name: str) -> bytes | None:
@@ -134,6 +144,9 @@ def client_context(
     Raises:
         ValueError: a file cannot be used; the text says why.
     """
+    # Most commands start without TLS, and without the time that this import takes.
+    from quorate.runtime.tls.loading import KeyPair, Trust  # noqa: PLC0415
+
     if key is not None and cert is None:
         raise ValueError("the key needs its certificate too")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

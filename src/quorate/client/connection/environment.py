@@ -14,10 +14,12 @@ from quorate.client.connection.access import (
     FilePath,
     access_to,
     client_context,
+    password_in_variable,
     read_password,
 )
 from quorate.client.core.urls import Urls, parse_urls
 from quorate.protocol.addresses import DEFAULT_SERVERS
+from quorate.runtime.tls_settings import pair_in
 
 SERVERS_VARIABLE = "QUORATE_SERVERS"
 PASSWORD_VARIABLE = "QUORATE_PASSWORD"  # noqa: S105 - its name
@@ -51,7 +53,7 @@ def default_access(
     if password is None and (path := _path("QUORATE_PASSWORD_FILE")):
         password = read_password(path)
     if password is None:
-        password = os.environ.get(PASSWORD_VARIABLE) or None
+        password = password_in_variable(PASSWORD_VARIABLE)
     if tls is not None and tls is not True:
         return access_to(urls, username, password, tls, files)
     ca, cert, key = (None if each is None else Path(each) for each in files)
@@ -69,10 +71,12 @@ def tls_files(
     crl = None
     if directory is not None and ca is None:
         ca = directory / "ca.crt"
-        if (directory / "ca.crl").exists():
+        if os.path.lexists(directory / "ca.crl"):
             crl = directory / "ca.crl"
-    if directory is not None and cert is None and (directory / "client.key").exists():
-        cert, key = directory / "client.crt", key or directory / "client.key"
+    if directory is not None and cert is None:
+        own_cert, own_key = pair_in(directory, "client")
+        if os.path.lexists(own_key):
+            cert, key = own_cert, key or own_key
     return ca, cert, key, crl
 
 

@@ -4,11 +4,15 @@ import os
 import re
 import threading
 from functools import lru_cache
+from inspect import signature
 from typing import Any, ClassVar, Self, cast
+
+import redis.asyncio
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
+from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS
 
 RETRY_TIMEOUT_S = 30.0
 SOCKET_TIMEOUT_S = 5.0
@@ -82,7 +86,22 @@ def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, An
     # RQ raises `socket_timeout` later to outlast its pops. A frozen node would hold it that long.
     link_timeout = options.get("socket_timeout") or SOCKET_TIMEOUT_S
     own = {"link_class": link_class, "link_timeout": link_timeout, "cluster_pin": ClusterPin()}
-    return options | own
+    return options | own | _certificate_checks(link_class, options)
+
+
+def _certificate_checks(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
+    """Returns the options that check certificates as nodes do, unless the caller has chosen.
+
+    Older releases of redis-py lack them, and check as Python does by default.
+    """
+    checks = {
+        "ssl_include_verify_flags": [REQUIRED_CHECKS],
+        "ssl_exclude_verify_flags": [OMITTED_CHECKS],
+    }
+    is_tls = issubclass(link_class, redis.SSLConnection | redis.asyncio.SSLConnection)
+    if not is_tls or any(options.get(name) is not None for name in checks):
+        return {}
+    return checks if checks.keys() <= signature(redis.SSLConnection).parameters.keys() else {}
 
 
 def split_url(url: str) -> tuple[str, dict[str, Any]]:

@@ -14,6 +14,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import NamedTuple, Self
 
+from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls_settings import CertificateError
 
@@ -64,7 +65,7 @@ class PemFile(NamedTuple):
 
     path: Path
     blocks: Sequence[Block]
-    is_empty: bool = False
+    kind: FileKind = FileKind.PEM
 
     @classmethod
     def read(cls, path: Path) -> Self:
@@ -79,7 +80,11 @@ class PemFile(NamedTuple):
             others = _other_files(path) if error.is_missing else ""
             raise CertificateError(f"cannot read {error}{others}") from None
         blocks = _find_blocks(path, content) or _find_blocks(path, _from_base64(content) or b"")
-        return cls(path, [*dict.fromkeys(blocks)], is_empty=not content.strip())
+        return cls(
+            path,
+            [*dict.fromkeys(blocks)],
+            kind_of(content[:HEAD_BYTES] if content.strip() else b""),
+        )
 
     @property
     def certificates(self) -> list[Block]:
@@ -98,7 +103,9 @@ class PemFile(NamedTuple):
         meanings = [_MEANINGS.get(label, f"a block {label}") for label, _ in self.blocks]
         if meanings:
             return f"it holds {' and '.join(dict.fromkeys(meanings))}"
-        return "it is empty" if self.is_empty else "it is neither PEM, DER nor PKCS#12"
+        if self.kind.is_text or self.kind is FileKind.BINARY:
+            return "it is neither PEM, DER nor PKCS#12"
+        return f"it is {self.kind.describe()}"
 
 
 def _find_blocks(path: Path, content: bytes) -> list[Block]:
