@@ -197,6 +197,27 @@ def test_write_without_a_node_is_not_executed(connect):
                 client.increment("n")
 
 
+@pytest.mark.long
+def test_clients_warn_until_a_node_serves(tmp_path, caplog):
+    def increment(name, second_address):
+        with CLIENTS[name]([*cluster.servers, second_address]) as client:
+            return client.increment(name)
+
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(LocalCluster.create(tmp_path, nodes=1))
+        # Clients with one list of addresses would share one warning.
+        deaf = [stack.enter_context(socket.socket()) for _ in CLIENTS]
+        for each in deaf:
+            each.bind(("127.0.0.1", 0))
+        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in deaf]
+        results = stack.enter_context(ThreadPoolExecutor(4)).map(increment, CLIENTS, addresses)
+        eventually(lambda: all(each in caplog.text for each in addresses), "all have warned")
+        assert all("connection refused" in line for line in caplog.messages)
+        cluster.start()
+        assert list(results) == [1, 1, 1, 1]
+    assert caplog.text.count("serves again") == 4
+
+
 # --------------------------------------------------------------------- logins and TLS
 
 

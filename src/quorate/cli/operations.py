@@ -4,6 +4,7 @@ The exit status reports the outcome of the operation.
 """
 
 import contextlib
+import logging
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -26,6 +27,7 @@ from quorate.client.core.errors import (
     OutcomeUnknownError,
     UnavailableError,
 )
+from quorate.client.drivers.notices import log
 
 _timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
     "--timeout",
@@ -198,13 +200,28 @@ def _missing(key: bytes) -> CommandFailure:
 
 
 @contextlib.contextmanager
+def _warnings_on_stderr() -> Iterator[None]:
+    """Prints what the Clerk logs while it keeps trying."""
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(logging.Formatter("quorate: warning: %(message)s"))
+    log.addHandler(handler)
+    try:
+        yield
+    finally:
+        log.removeHandler(handler)
+
+
+@contextlib.contextmanager
 def _clerk(servers: tuple[str, ...], access: Access) -> Iterator[Clerk]:
     """Opens a Clerk; its errors end the command with the matching exit status."""
     servers = check_one_cluster(servers, access)
     try:
-        with Clerk(
-            servers, username=access.username, password=access.password, tls=access.tls
-        ) as clerk:
+        with (
+            _warnings_on_stderr(),
+            Clerk(
+                servers, username=access.username, password=access.password, tls=access.tls
+            ) as clerk,
+        ):
             yield clerk
     except OutcomeUnknownError as error:
         raise CommandFailure(

@@ -17,7 +17,7 @@ _ZERO = re.compile(r"0x?0*(\.0x?0*){0,3}", re.IGNORECASE)
 """All spellings of 0.0.0.0 that the system accepts."""
 _MAPPED_ZERO = 0xFFFF << 32  # ::ffff:0.0.0.0
 _HOST_NAME = re.compile(r"\w[\w.-]*")
-_OPTION = re.compile(r"^[^/@?]*=|[?&]password=", re.IGNORECASE)
+_OPTION = re.compile(r"^[^/@?]*=|[?&]password=|^password(:|$)", re.IGNORECASE)
 """An option in a list of addresses, as clients for .NET and some URLs have them."""
 _PLAIN = {"http", "redis", "tcp"}
 TLS_SCHEMES = {"https", "rediss"}
@@ -246,7 +246,11 @@ def parse_servers(servers: str | Iterable[str]) -> tuple[str, ...]:
         TypeError: one of them is not a string.
     """
     addresses: list[str] = []
-    for text in address_texts(servers):
+    texts = address_texts(servers)
+    for text in reversed(texts):  # the texts before the last "@" may be parts of a password
+        if "@" in text:
+            clean_address(text)
+    for text in texts:
         addresses.append(complete_address(text, addresses))
     if not addresses:
         raise ValueError(f"no server address given: {_FORM}")

@@ -12,6 +12,7 @@ from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import append, get, put
 from quorate.client.core.clerk.requests import Ticket
 from quorate.client.core.errors import ClerkError
+from quorate.client.core.outages import OutageWatch
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import IDENTITY_COMMAND
@@ -27,7 +28,8 @@ class ScriptedClerk:
     """One core and its clock, which stands still except in `wait`."""
 
     def __init__(self, servers=SERVERS, settings=FIXED, login=()):
-        self.core = ClerkCore(servers, random.Random(1), settings, login)
+        self.outages = OutageWatch()
+        self.core = ClerkCore(servers, random.Random(1), settings, login, self.outages)
         self.now = 0
         self.connection = 0
         self.servers = {}

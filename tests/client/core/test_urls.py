@@ -2,6 +2,7 @@ import traceback
 
 import pytest
 
+from quorate import Redis
 from quorate.client.core.urls import Urls, parse_urls
 
 
@@ -29,10 +30,23 @@ def test_tls_and_login_hold_for_all_servers(text, has_tls, username, password):
         *("redis://secret@a:1", "app:secret@a:1", "rediss://a:1?password=secret"),
         "redis://:secret@a:1,redis://:secret2@b:1",
         *("a:1,password=secret", "a:1;Password = secret", "a:1,password=x@secret,secret:1"),
-        "redis://a:1?password=x@secret",
+        *("redis://a:1?password=x@secret", "a:1,password:secret", "a:1 password secret"),
     ],
 )
 def test_no_error_shows_the_password(text):
     with pytest.raises(ValueError, match="server address") as raised:
         parse_urls(text)
+    assert "secret" not in "".join(traceback.format_exception(raised.value))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("a:1,password=secret", "app:secret,secret@a:1", "redis://a:1,password=secret"),
+        *("redis://:secret/secret@a:1", "redis://app:secret,x?secret@a:1,b:2"),
+    ],
+)
+def test_no_error_of_quorate_redis_shows_the_password(text):
+    with pytest.raises(ValueError, match=r"bad (server address|URL)") as raised:
+        Redis.from_url(text) if "://" in text else Redis(host=text)
     assert "secret" not in "".join(traceback.format_exception(raised.value))

@@ -15,7 +15,8 @@ from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of, quorate
 
-from quorate import AsyncClerk, Clerk, NoPermissionError, TlsError
+from quorate import AsyncClerk, Clerk, NoPermissionError, Redis, TlsError
+from quorate.asyncio import Redis as AsyncRedis
 from quorate.cli.shell.session import NoServerError, ShellSession
 from quorate.client.connection.access import Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -109,6 +110,20 @@ def test_node_without_tls_and_password(tmp_path):
             clerk.put("k", "v")
 
 
+def both_redis_clients_fail(server, **options):
+    """Without a limit on retries, only a refusal ends the call."""
+
+    async def ping():
+        client = AsyncRedis(host=server, retry_timeout=None, **options)
+        async with contextlib.aclosing(client):
+            await client.ping()
+
+    with pytest.raises(redis.ConnectionError, match="ALERT"):
+        Redis(host=server, retry_timeout=None, **options).ping()
+    with pytest.raises(redis.ConnectionError, match="ALERT"):
+        asyncio.run(ping())
+
+
 @pytest.mark.long
 def test_node_that_asks_for_certificates(tmp_path):
     with serving(tmp_path, nodes=1, secure=True, serve_options=["--tls-auth-clients"]) as strict:
@@ -116,6 +131,8 @@ def test_node_that_asks_for_certificates(tmp_path):
         both_clerks_raise(TlsError, "asks for a certificate", strict.servers, ca=ca)
         cert, key, _ = CertificateAuthority.create(tmp_path / "other").issue("client")
         both_clerks_raise(TlsError, "does not trust", strict.servers, ca=ca, cert=cert, key=key)
+        for files in ({}, {"ssl_certfile": str(cert), "ssl_keyfile": str(key)}):
+            both_redis_clients_fail(strict.servers[0], ssl=True, ssl_ca_certs=str(ca), **files)
         assert run(strict, "put k v").stdout == b"OK\n"
 
 

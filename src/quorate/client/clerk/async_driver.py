@@ -17,6 +17,8 @@ from quorate.client.core.clerk.ready import Connect
 from quorate.client.core.clerk.requests import Ticket
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.notices import log_outages, outages_at
+from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_commands
 
 Result = TypeVar("Result")
@@ -27,7 +29,8 @@ class AsyncDriver:
 
     def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._tls = access.tls
-        self.core = ClerkCore(servers, random.Random(), settings, access.login)
+        self.outages = outages_at(servers)
+        self.core = ClerkCore(servers, random.Random(), settings, access.login, self.outages)
         self._connect_timeout_s = settings.connect_timeout_us / 1_000_000
         self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting: dict[Ticket, asyncio.Future[Any]] = {}
@@ -114,6 +117,7 @@ class AsyncDriver:
             if future is not None and not future.cancelled():
                 future.set_result(outcome.result)
         self._set_timer(loop)
+        log_outages(self.outages)
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop) -> None:
         """Sets the timer to the core's deadline, unless it fires earlier, which is harmless."""
@@ -180,7 +184,8 @@ class _Listener(NamedTuple):
 
     def connection_lost(self, error: Exception | None) -> None:
         problem = tls_problem(error)
-        self.driver.lost(self.number, problem, is_tls_problem=bool(problem))
+        reason = str(error) if isinstance(error, ProtocolError) else problem
+        self.driver.lost(self.number, reason, is_tls_problem=bool(problem))
 
 
 def loop_time_us(loop: asyncio.AbstractEventLoop) -> int:

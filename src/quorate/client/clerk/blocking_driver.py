@@ -24,6 +24,7 @@ from quorate.client.core.clerk.ready import CallOutcome, ClerkReady, Connect
 from quorate.client.core.clerk.requests import Ticket
 from quorate.client.core.errors import ClerkError, NotExecutedError
 from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.notices import log_outages, outages_at
 from quorate.protocol.addresses import Address, parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.connecting import connect_blocking
@@ -43,13 +44,17 @@ class BlockingDriver:
         self._lock = threading.RLock()
         self._process = os.getpid()
         self._is_closed = False
-        self.core = ClerkCore(servers, random.Random(), settings, self._login)
+        self.outages = outages_at(servers)
+        self.core = self._new_core()
         self._connections = _Connections(settings.connect_timeout_us / 1_000_000, access.tls)
         self._ticket: Ticket | None = None
         # Ctrl-C can interrupt any step. If it interrupts a call, received replies may not have
         # reached the core. If it interrupts the core itself, the core's state may be inconsistent.
         self._is_in_call = False
         self._is_core_running = False
+
+    def _new_core(self) -> ClerkCore:
+        return ClerkCore(self._servers, random.Random(), self._settings, self._login, self.outages)
 
     def execute(self, operation: Operation[Result], timeout: float | None) -> Result:
         if os.getpid() != self._process:
@@ -66,6 +71,7 @@ class BlockingDriver:
             result: Result | ClerkError = self._call(operation, deadline)
         finally:
             self._release()
+        log_outages(self.outages)
         if isinstance(result, ClerkError):
             raise result
         return result
@@ -101,6 +107,7 @@ class BlockingDriver:
         self._ticket = self.core.call(operation, monotonic_us(), deadline)
         outcome = self._advance()
         while outcome is None:
+            log_outages(self.outages)
             self._connections.wait(_seconds_until(self.core.deadline()))
             events = self._connections.take_events()
             self._is_core_running = True
@@ -127,7 +134,7 @@ class BlockingDriver:
         """
         self._connections.close()
         if self._is_core_running:
-            self.core = ClerkCore(self._servers, random.Random(), self._settings, self._login)
+            self.core = self._new_core()
             self._is_core_running = False
             return
         self._is_core_running = True
@@ -261,7 +268,8 @@ class _Connections:
     def _note_loss(self, number: int, error: Exception) -> None:
         problem = tls_problem(error)
         if problem or number not in self._lost:
-            self._lost[number] = _Lost(number, problem, is_tls_problem=bool(problem))
+            reason = str(error) if isinstance(error, ProtocolError) else problem
+            self._lost[number] = _Lost(number, reason, is_tls_problem=bool(problem))
 
 
 class _Attempt:

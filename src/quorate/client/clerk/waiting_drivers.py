@@ -51,7 +51,7 @@ class _WaitingDriver(Generic[Link]):
         self._link_class = link_class
         self._access = access
         self._settings = settings
-        self._states = WaitingStates(servers, settings, random.Random())
+        self._states = WaitingStates(servers, settings, random.Random(), main.outages)
         self._idle: deque[tuple[ClientState, Link]] = deque()
         self._busy: dict[ClientState, Link] = {}
         self._is_closed = False

@@ -19,7 +19,7 @@ from quorate.client.core.pipelines.steps import (
     Words,
 )
 from quorate.client.core.pipelines.subscriber import SubscriberRequest, SubscriberState
-from quorate.client.drivers.notices import note_cancelled_pop
+from quorate.client.drivers.notices import log_outages, note_cancelled_pop
 from quorate.runtime.clock import monotonic_us
 
 
@@ -99,12 +99,12 @@ async def execute(call: Steps[list[Any]], state: ClientState, link: AsyncLink) -
     the cancellation goes on.
     """
     try:
-        return await _drive(call, link, None)
+        return await _drive(call, state, link, None)
     except BaseException as error:
         try:
             if state.is_popping and not isinstance(error, GeneratorExit):
                 state.cancel(monotonic_us())
-                finishing = asyncio.create_task(_finish_cancelled(call, link))
+                finishing = asyncio.create_task(_finish_cancelled(call, state, link))
                 while not finishing.done():
                     with contextlib.suppress(asyncio.CancelledError):  # anyio cancels repeatedly
                         await asyncio.wait([finishing])
@@ -115,22 +115,26 @@ async def execute(call: Steps[list[Any]], state: ClientState, link: AsyncLink) -
         raise
 
 
-async def _finish_cancelled(call: Steps[list[Any]], link: AsyncLink) -> None:
+async def _finish_cancelled(call: Steps[list[Any]], state: ClientState, link: AsyncLink) -> None:
     try:
         await link.close()
-        await _drive(call, link, StepResult.interrupted(monotonic_us()))
+        await _drive(call, state, link, StepResult.interrupted(monotonic_us()))
     except BaseException as outcome:
         note_cancelled_pop(outcome)
         if not isinstance(outcome, Exception):
             raise
 
 
-async def _drive(call: Steps[list[Any]], link: AsyncLink, result: StepResult | None) -> list[Any]:
+async def _drive(
+    call: Steps[list[Any]], state: ClientState, link: AsyncLink, result: StepResult | None
+) -> list[Any]:
     try:
         step = next(call) if result is None else call.send(result)
         while True:
+            log_outages(state.outages)
             step = call.send(await link.carry_out(step))
     except StopIteration as end:
+        log_outages(state.outages)
         replies: list[Any] = end.value
         return replies
 
@@ -195,5 +199,6 @@ class SubscriberTask:
             while not task.cancelling():  # a timeout in a library may swallow the cancellation
                 step = steps.send(await self._link.carry_out(step))
                 self._changed.set()
+                log_outages(self._state.outages)
         finally:
             await self._link.close()

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 from abc import ABC, abstractmethod
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.pipelines.client_state import ClientState
@@ -22,7 +22,7 @@ from quorate.client.core.pipelines.steps import (
 )
 from quorate.client.core.pipelines.subscriber import SubscriberRequest, SubscriberState
 from quorate.client.drivers.doorbell import Doorbell
-from quorate.client.drivers.notices import note_cancelled_pop
+from quorate.client.drivers.notices import log_outages, note_cancelled_pop
 from quorate.runtime.clock import monotonic_us
 
 STOP_TIMEOUT_S = 1.0
@@ -103,13 +103,13 @@ def execute(call: Steps[list[Any]], state: ClientState, link: BlockingLink) -> l
     and puts its element back before the exception goes on. A second one ends that at once.
     """
     try:
-        return _drive(call, link, None)
+        return _drive(call, state, link, None)
     except BaseException:
         try:
             link.close()
             if state.is_popping:
                 state.cancel(monotonic_us())
-                _finish_cancelled(call, link, StepResult.interrupted(monotonic_us()))
+                _finish_cancelled(call, state, link, StepResult.interrupted(monotonic_us()))
         finally:
             call.close()
             state.drop_queue()
@@ -118,12 +118,14 @@ def execute(call: Steps[list[Any]], state: ClientState, link: BlockingLink) -> l
 
 def put_back(state: ClientState, link: BlockingLink) -> None:
     """Undoes the blocking pop of the last call, whose reply the program will not read."""
-    _finish_cancelled(state.put_back(monotonic_us(), is_linked=link.is_open), link, None)
+    _finish_cancelled(state.put_back(monotonic_us(), is_linked=link.is_open), state, link, None)
 
 
-def _finish_cancelled(call: Steps[Any], link: BlockingLink, result: StepResult | None) -> None:
+def _finish_cancelled(
+    call: Steps[Any], state: ClientState, link: BlockingLink, result: StepResult | None
+) -> None:
     try:
-        _drive(call, link, result)
+        _drive(call, state, link, result)
     except BaseException as outcome:
         note_cancelled_pop(outcome)
         if not isinstance(outcome, Exception):
@@ -134,14 +136,25 @@ def _finish_cancelled(call: Steps[Any], link: BlockingLink, result: StepResult |
         link.close()
 
 
-def _drive(call: Steps[list[Any]], link: BlockingLink, result: StepResult | None) -> list[Any]:
+def _drive(
+    call: Steps[list[Any]], state: ClientState, link: BlockingLink, result: StepResult | None
+) -> list[Any]:
     try:
         step = next(call) if result is None else call.send(result)
         while True:
+            log_outages(state.outages)
             step = call.send(link.carry_out(step))
     except StopIteration as end:
+        log_outages(state.outages)
         replies: list[Any] = end.value
         return replies
+
+
+class _Submission(NamedTuple):
+    """The events of a `submit` that waits. A finalizer may call it, so they need no shared lock."""
+
+    stepped: threading.Event
+    returned: threading.Event
 
 
 class SubscriberThread:
@@ -164,7 +177,7 @@ class SubscriberThread:
         self._bell = bell
         self._wake = Doorbell()
         self._changed = threading.Condition()
-        self._awaited: dict[SubscriberRequest, threading.Event] = {}
+        self._awaited: dict[SubscriberRequest, _Submission] = {}
         self._process = os.getpid()
         self._is_closed = False
         self._thread = threading.Thread(target=self._run, name="quorate subscriber", daemon=True)
@@ -185,12 +198,14 @@ class SubscriberThread:
         request = self._state.submit(words)
         self._wake.ring()
         if request.is_subscribe:
-            stepped = self._awaited[request] = threading.Event()
+            stepped, returned = threading.Event(), threading.Event()
+            self._awaited[request] = _Submission(stepped, returned)
             try:
                 while not (request.is_done or self._is_closed) and stepped.wait(patience_s):
                     stepped.clear()
             finally:
                 del self._awaited[request]
+                returned.set()
             if self._is_closed and not request.is_done:
                 raise NotExecutedError("the subscription is closed")
         return request
@@ -210,8 +225,9 @@ class SubscriberThread:
         with self._changed:
             item = self._state.take() if self.wait(timeout_s) else None
         # redis-py notes the handler of a channel only after `submit` has returned.
-        while any(request.is_done for request in tuple(self._awaited)):
-            time.sleep(0)
+        for request, submission in self._awaited.copy().items():
+            if request.is_done:
+                submission.returned.wait()
         return item
 
     def close(self) -> None:
@@ -235,6 +251,7 @@ class SubscriberThread:
                     self._wake.clear()
                     step = next(steps) if result is None else steps.send(result)
                     self._notify()
+                log_outages(self._state.outages)
                 result = self._link.carry_out(step, self._wake)
         finally:
             self._link.close()
@@ -247,5 +264,5 @@ class SubscriberThread:
         if self._bell is not None and (self._state.has_unread or self._is_closed):
             self._bell.ring()
         self._changed.notify_all()
-        for stepped in tuple(self._awaited.values()):
-            stepped.set()
+        for submission in tuple(self._awaited.values()):
+            submission.stepped.set()

@@ -2,6 +2,7 @@
 
 import redis
 
+from quorate.client.connection.access import tls_problem
 from quorate.client.core import errors
 
 
@@ -41,7 +42,5 @@ def for_redis_py(error: errors.ClerkError) -> Exception:
 
 def is_refusal(error: Exception) -> bool:
     """Whether a link has failed because of its login, a certificate or a setting."""
-    return isinstance(error, redis.AuthenticationError | redis.ResponseError) or (
-        getattr(error.__context__, "reason", None)
-        in ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER")
-    )
+    is_login_or_setting = isinstance(error, redis.AuthenticationError | redis.ResponseError)
+    return is_login_or_setting or bool(tls_problem(error.__context__))

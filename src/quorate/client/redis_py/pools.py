@@ -11,15 +11,17 @@ import redis.asyncio
 
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS
 
 RETRY_TIMEOUT_S = 30.0
 SOCKET_TIMEOUT_S = 5.0
 """Replaces a `socket_timeout` of None, with which a call would wait for a frozen node forever."""
-MAX_KNOWN_CLUSTERS = 1024
 
 _SEVERAL_HOSTS = re.compile(r"(\w+://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?#].*|)")
+_CUT_PASSWORD = re.compile(r"\w+://[^/?#@:]*:[^/?#@]*([/#][^?]*|\?[^=]*)@")
+"""redis-py would take the beginning of such a password for a port, and repeat it in an error."""
 _UNSUPPORTED = (
     "quorate.Redis works without Unix sockets, Sentinel and client-side caching: "
     "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
@@ -106,6 +108,8 @@ def _certificate_checks(link_class: type[Any], options: dict[str, Any]) -> dict[
 
 def split_url(url: str) -> tuple[str, dict[str, Any]]:
     """Moves a list of hosts, which redis-py cannot parse, from a URL into options."""
+    if _CUT_PASSWORD.match(url):
+        raise ValueError("bad URL: in its password, write %2F, %3F and %23 for /, ? and #")
     found = _SEVERAL_HOSTS.fullmatch(url)
     return (url, {}) if found is None else (found[1] + found[3], {"host": found[2]})
 
@@ -128,7 +132,7 @@ def _with_port(host: str, port: int) -> str:
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
 def _known_cluster(given: tuple[str, ...]) -> KnownCluster:
-    return KnownCluster(given)
+    return KnownCluster(given, outages=outages_at(given))
 
 
 os.register_at_fork(

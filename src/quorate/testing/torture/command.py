@@ -14,6 +14,7 @@ import uvloop
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
+from quorate.client.drivers.notices import silence_notices
 from quorate.server.process.background_output import write_output_in_background
 from quorate.testing.checker.page import render as render_history
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
@@ -55,6 +56,7 @@ def torture(
     timing as well as the seed.
     """
     write_output_in_background(exit_flush_s=None)
+    silence_notices()
     if importlib.util.find_spec("redis") is None:
         raise CommandFailure("some clients use redis-py: run `pip install redis` first")
     if page is not None:

@@ -16,6 +16,7 @@ This module sends and answers the Clerk's own queries, and does not know what ot
 from collections import deque
 from collections.abc import Sequence
 
+from quorate.client.core.causes import IS_REDIS
 from quorate.client.core.clerk.access_failures import AccessFailures
 from quorate.client.core.clerk.link import (
     IDENTITY_QUERIES,
@@ -46,6 +47,7 @@ from quorate.client.core.errors import (
     TlsError,
     access_error_of,
 )
+from quorate.client.core.outages import OutageWatch
 from quorate.client.core.server_list import address_or_none, addresses_in
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
@@ -76,9 +78,12 @@ class ServerConnections:
         servers: chooses the next node.
         settings: timeouts and limits.
         login: the first command of each connection; empty for none.
+        outages: the watch to report failures to.
     """
 
-    def __init__(self, servers: ServerChoice, settings: ClerkSettings, login: Arguments) -> None:
+    def __init__(
+        self, servers: ServerChoice, settings: ClerkSettings, login: Arguments, outages: OutageWatch
+    ) -> None:
         self.last_failure: str | None = None
         """The last failure since a request succeeded, for error messages."""
         self.pin = ClusterPin()
@@ -86,6 +91,9 @@ class ServerConnections:
         self._search = ClusterSearch(self.pin, servers.seeds)
         self._awaits_identity = False  # the cluster has none, and its nodes will report one
         self._has_work = False
+        self._outages = outages
+        self._has_new_failure = False
+        self._waiting_since = 0  # when the calls in progress began
         self._servers = servers
         self._settings = settings
         self._login = login
@@ -154,7 +162,7 @@ class ServerConnections:
         link = self._links.get(number)
         if link is None:
             return ()
-        self.last_failure = f"{link.server}: the connection was lost"
+        self._note_failure(link.server, "the connection was lost", now)
         return self._end(link, now)
 
     def received(self, number: int, reply: ReceivedReply, now: int) -> ClerkRequest | None:
@@ -173,7 +181,7 @@ class ServerConnections:
             return None
         link.bytes_moved(now)
         if not link.in_flight:
-            self._mark_failed(link, "a reply without a request")
+            self._mark_failed(link, "a reply without a request", now)
             return None
         request = link.in_flight.popleft()
         link.is_new_leader = False
@@ -182,7 +190,7 @@ class ServerConnections:
         if request is IDENTITY_QUERY:
             answer = parse_identity_reply(reply)
             if answer is not None and not self.pin.admits(answer.cluster):
-                self._mark_failed(link, f"it belongs to cluster {answer.cluster} now")
+                self._mark_failed(link, f"it belongs to cluster {answer.cluster} now", now)
             self._awaits_identity = answer is not None and not answer.cluster.identity
         elif self._learn(request, reply, at=link.server) and link is self._current:
             if request is SERVERS_QUERY:  # this node is no longer part of the cluster
@@ -260,6 +268,8 @@ class ServerConnections:
             greeting.deadline += self._settings.connect_timeout_us
             outgoing = self._outgoing.setdefault(greeting.number, [])
             outgoing += [each.arguments() for each in queries]
+        elif "unknown command" in str(reply):  # every release has the last query
+            objection = IS_REDIS
         elif own is not None and own.is_always_known:  # this user may not ask for its name
             objection = f"it is of an earlier release, so it does not belong to cluster {own}"
         if objection is not None:
@@ -294,9 +304,12 @@ class ServerConnections:
     def request_succeeded(self, now: int) -> None:
         self.pin.served_at = now
         self.last_failure = None
+        self._outages.note_served(now)
         self._servers.request_succeeded()
 
-    def request_refused(self, number: int, request: ClerkRequest, refusal: ErrorReply) -> None:
+    def request_refused(
+        self, number: int, request: ClerkRequest, refusal: ErrorReply, now: int
+    ) -> None:
         """Handles an error reply after which another node should be tried."""
         link = self._links[number]
         self._servers.mark_reachable(link.server)
@@ -305,14 +318,14 @@ class ServerConnections:
             self._servers.learn_leader(address_or_none(refusal.text), at=link.server)
         elif may_be_working and link is self._current:
             self._servers.prefer_to_resume(link.server)
-        self._mark_failed(link, str(refusal))
+        self._mark_failed(link, str(refusal), now)
 
-    def take_unread(self, number: int, refusal: ErrorReply) -> Unanswered:
+    def take_unread(self, number: int, refusal: ErrorReply, now: int) -> Unanswered:
         """Returns the requests that followed the one after which the node stopped reading."""
         link = self._links[number]
         unread = [request for request in link.in_flight if not isinstance(request, ClusterQuery)]
         link.in_flight.clear()
-        self._mark_failed(link, str(refusal))
+        self._mark_failed(link, str(refusal), now)
         return unread
 
     def retire(self, number: int, now: int) -> None:
@@ -321,11 +334,16 @@ class ServerConnections:
             self._current = None
             self._next_attempt_at = now
 
-    def _mark_failed(self, link: Serving, failure: str) -> None:
+    def _mark_failed(self, link: Serving, failure: str, now: int) -> None:
         """Makes the next `advance` end the connection; replies until then still count."""
         link.is_failed = True
         self._servers.mark_failed()
-        self.last_failure = f"{link.server}: {failure}"
+        self._note_failure(link.server, failure, now)
+
+    def _note_failure(self, server: str, failure: str, now: int) -> None:
+        self.last_failure = f"{server}: {failure}"
+        self._outages.note_failure(server, failure, now)
+        self._has_new_failure = True
 
     def _end(self, link: Serving, now: int) -> Unanswered:
         del self._links[link.number]
@@ -384,7 +402,7 @@ class ServerConnections:
                 self._servers.mark_unreachable(link.server)
                 if link.is_new_leader:  # small greetings may pass where nothing larger does
                     self._servers.mark_leader_unreachable(link.server)
-                self._mark_failed(link, "no reply")
+                self._mark_failed(link, "no reply", now)
             elif link.in_flight and now >= self._probe_at(link):
                 self._begin_probe(link)
 
@@ -418,6 +436,10 @@ class ServerConnections:
         """Ends and begins the connections that are due; returns the requests to send again."""
         if has_work and not self._has_work:
             self._search.resume(now)
+            self._waiting_since = now
+        if has_work and self._has_new_failure:
+            self._outages.check(self._servers.known, waiting_since=self._waiting_since, now=now)
+        self._has_new_failure = False
         unanswered: list[ClerkRequest] = []
         for link in list(self._links.values()):
             if link.is_failed or (link is not self._current and not link.in_flight):
@@ -502,6 +524,7 @@ class ServerConnections:
     def _serve(self, chosen: Greeting | Standby, now: int) -> None:
         """Sends all further calls to this node, and ends the other attempts."""
         del self._attempts[chosen.number]
+        self._outages.was_reached = True
         self._access_failures.reset()
         for attempt in list(self._attempts.values()):
             if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:
@@ -534,7 +557,7 @@ class ServerConnections:
         if attempt.purpose is Purpose.LEADER and self._standby is not None:
             self._serve(self._standby, now)
             return
-        self.last_failure = f"{attempt.server}: {failure}"
+        self._note_failure(attempt.server, failure, now)
         error = None if refusal is None else refusal(self.last_failure)
         self._access_failures.note_failure(attempt.server, error)
         self._next_attempt_at = now + self._servers.next_wait_us()

@@ -50,6 +50,7 @@ from quorate.client.core.errors import (
     exception_of,
     meaning_of,
 )
+from quorate.client.core.outages import OutageWatch
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
@@ -68,6 +69,7 @@ class ClerkCore:
         rng: the source of the jitter in pauses.
         settings: limits and timeouts.
         login: the `AUTH` command that each connection begins with; empty for none.
+        outages: the watch to report failures to. The driver logs its notices.
     """
 
     def __init__(
@@ -76,6 +78,7 @@ class ClerkCore:
         rng: random.Random,
         settings: ClerkSettings | None = None,
         login: Arguments = (),
+        outages: OutageWatch | None = None,
     ) -> None:
         settings = settings or ClerkSettings()
         write_backoff = Backoff(
@@ -83,7 +86,9 @@ class ClerkCore:
         )
         self._max_calls = settings.max_calls
         self._servers = ServerChoice(servers, rng, settings)
-        self._connections = ServerConnections(self._servers, settings, login)
+        self._connections = ServerConnections(
+            self._servers, settings, login, outages or OutageWatch()
+        )
         self._writes = Writes(settings.window, write_backoff)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
@@ -279,7 +284,7 @@ class ClerkCore:
         if isinstance(reply, ErrorReply):
             self._refused(connection, request, reply)
             if ends_connection(reply):
-                for unread in reversed(self._connections.take_unread(connection, reply)):
+                for unread in reversed(self._connections.take_unread(connection, reply, self._now)):
                     self._refused(connection, unread, _NOT_READ)
 
     def _move_to_successor(self) -> None:
@@ -354,14 +359,14 @@ class ClerkCore:
                 if meaning is not Meaning.INVALID:
                     # Whatever the reason, this node could not answer, and another one may.
                     self._send_read_again(request)
-                    self._connections.request_refused(connection, request, refusal)
+                    self._connections.request_refused(connection, request, refusal, self._now)
                 elif not request.has_ended:
                     self._finish(request, error_of(refusal))
                 return
             case ClusterQuery():
                 raise AssertionError("`connections` handles its own queries")
         if meaning in {Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN}:
-            self._connections.request_refused(connection, request, refusal)
+            self._connections.request_refused(connection, request, refusal, self._now)
 
     # ------------------------------------------------------------------ output
 

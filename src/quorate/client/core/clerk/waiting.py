@@ -15,6 +15,7 @@ from quorate.client.core.clerk.link import LEADER_QUERY
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import UnexpectedReplyError
 from quorate.client.core.errors import OutcomeUnknownError, error_of
+from quorate.client.core.outages import OutageWatch
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import Words
@@ -55,9 +56,15 @@ class WaitingStates:
     """Makes the states of such connections. They share their sessions and the choice of a node."""
 
     def __init__(
-        self, servers: tuple[str, ...], settings: ClerkSettings, rng: random.Random
+        self,
+        servers: tuple[str, ...],
+        settings: ClerkSettings,
+        rng: random.Random,
+        outages: OutageWatch,
     ) -> None:
-        self._cluster = KnownCluster(servers, learns_members=settings.learns_servers)
+        self._cluster = KnownCluster(
+            servers, learns_members=settings.learns_servers, outages=outages
+        )
         self._reply_timeout_us = settings.reply_timeout_us
         self._rng = rng
 

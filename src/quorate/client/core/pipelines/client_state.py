@@ -55,6 +55,7 @@ class ClientState:
         reply_timeout_us: int = 5_000_000,
     ) -> None:
         self._failover = Failover(cluster, timeout_us, rng, pin)
+        self.outages = cluster.outages
         self._sender = Sender(cluster, self._failover, rng)
         self._blocking = BlockingCalls(self._failover, self._sender, reply_timeout_us)
         self._queue: list[Words] | None = None

@@ -3,6 +3,7 @@
 import random
 
 from quorate.client.core.backoff import Backoff
+from quorate.client.core.causes import IS_REDIS, advice_on
 from quorate.client.core.cluster_pin import HAS_NO_DATA, ClusterPin, ClusterSearch
 from quorate.client.core.errors import NotExecutedError, is_busy
 from quorate.client.core.pipelines.known_cluster import KnownCluster
@@ -59,6 +60,7 @@ class Failover:
 
     Attributes:
         now: the time of the last step.
+        outages: holds the warnings that the driver has to log.
         generation: the pin's generation at the time of the current or last link.
         user: the name by which the last node knew this connection.
         settings: commands that each new link begins with, by name; `auth` is sent first.
@@ -74,6 +76,7 @@ class Failover:
         pin: ClusterPin | None = None,
     ) -> None:
         self.now = 0
+        self.outages = cluster.outages
         self.generation = 0
         self.user = b""
         self.settings: dict[str, Words] = {}
@@ -111,13 +114,17 @@ class Failover:
     def begin(self, now: int, *, is_linked: bool) -> None:
         """Begins a call."""
         self.now, self._cancelled_at = now, None
-        self.note_progress()
+        self._restart_timeout()
         self._search.resume(now)
         if not is_linked:
             self.unlink()
 
     def note_progress(self) -> None:
         """Restarts the timeout, so that a long pipeline does not time out while it progresses."""
+        self.outages.note_served(self.now)
+        self._restart_timeout()
+
+    def _restart_timeout(self) -> None:
         self._progress_at = self.now
         self._backoff.reset()
 
@@ -146,6 +153,7 @@ class Failover:
         if self._address is not None:
             self._cluster.avoid(self._address)
             self._search.note_failure(self._address, self.now)
+            self.outages.note_failure(self._address, cause, self.now)
         self._address = None
         if (error := self._search.take_error(self._cluster.addresses(), self.now)) is not None:
             raise NoRouteError(str(error), error)
@@ -153,6 +161,7 @@ class Failover:
         yield from self._step(Pause(self._backoff.next_us()))
 
     def _check_time(self, cause: object, refusal: Exception | None = None) -> None:
+        """Raises `NoRouteError` if the time is up; otherwise warns of a long wait."""
         if self.timeout_us is not None and self.now - self._progress_at >= self.timeout_us:
             text = f"no node has served for {self.timeout_us / 1e6:g} s; last: {cause}"
             raise NoRouteError(text, refusal)
@@ -160,6 +169,9 @@ class Failover:
         deadline = self.deadline if cancelled_at is None else cancelled_at + CANCELLED_TIMEOUT_US
         if deadline is not None and self.now >= deadline:
             raise NoRouteError(f"no node has served in time; last: {cause}", refusal)
+        if refusal is None and cancelled_at is None:
+            addresses = self._cluster.addresses()
+            self.outages.check(addresses, waiting_since=self._progress_at, now=self.now)
 
     def _step(self, step: Step) -> Steps[StepResult]:
         result = yield step
@@ -182,6 +194,7 @@ class Failover:
             if failure is None:
                 return
             self._cluster.avoid(address)
+            self.outages.note_failure(address, failure, self.now)
             if result.is_refusal:
                 # Another program may listen at a learned address, as seen from here.
                 if not is_busy(failure) and address in self._cluster.given:
@@ -201,11 +214,21 @@ class Failover:
         result = yield from self._step(Exchange([*settings, [b"QUORATE.CLUSTER"], *query]))
         if result.failure is None:
             self._learn(address, result)
+        if str(result.failure) == _TOO_OLD and not self._reports_identity:
+            yield from self._recognize_redis(address, result)
         if result.failure is None:
             self._address, self._asked_at = address, self.now
+            self.outages.was_reached = True
         else:
             self._cluster.avoid(address)
         return result
+
+    def _recognize_redis(self, address: str, greeting: StepResult) -> Steps[None]:
+        """Corrects the failure of a greeting if the server lacks a command of every release."""
+        result = yield from self._step(Exchange([[b"QUORATE.LEADER"]]))
+        if any("unknown command" in str(reply) for reply in result.replies):
+            advice = advice_on({address: IS_REDIS})
+            greeting.failure = NotExecutedError(f"{address}: {IS_REDIS}. {advice}")
 
     def _learn(self, address: str, greeting: StepResult) -> None:
         """Sets the failure of a greeting unless its node serves this client's cluster."""

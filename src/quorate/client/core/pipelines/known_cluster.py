@@ -8,6 +8,7 @@ from collections import deque
 
 import msgspec
 
+from quorate.client.core.outages import OutageWatch
 from quorate.client.core.server_list import ServerList, joined, round_from
 from quorate.wire.cluster_identity import ClusterIdentity
 
@@ -51,6 +52,7 @@ class KnownCluster:
     Args:
         given: the addresses from the program.
         learns_members: whether to use the addresses that the nodes give, too.
+        outages: the watch to report failures to; by default a new one.
 
     Attributes:
         given: the addresses from the program.
@@ -60,7 +62,14 @@ class KnownCluster:
         found_at: the addresses of that cluster: its members', and the one that was used last.
     """
 
-    def __init__(self, given: tuple[str, ...], *, learns_members: bool = True) -> None:
+    def __init__(
+        self,
+        given: tuple[str, ...],
+        *,
+        learns_members: bool = True,
+        outages: OutageWatch | None = None,
+    ) -> None:
+        self.outages = outages or OutageWatch()
         self.given = given
         self.more_addresses: tuple[str, ...] = ()
         self._learns_members = learns_members

@@ -82,6 +82,7 @@ class SubscriberState:
     """
 
     def __init__(self, failover: Failover) -> None:
+        self.outages = failover.outages
         self._failover = failover
         self._names: dict[bytes, dict[bytes, None]] = {kind: {} for kind in _SUBSCRIBE_OF.values()}
         self._unsent: deque[SubscriberRequest] = deque()
