@@ -8,13 +8,14 @@ from pathlib import Path
 import click
 from scripts.reference import REFERENCE, after_written_part
 
+from quorate.cli.command_table import GROUPS
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.environment import variables_of
+from quorate.cli.common.parameters import variables_of
 from quorate.cli.main import cli
 
 GUIDES = {
     "serve": "operate/deploy/nodes.md",
-    "up": "start.md",
+    "up": "operate/deploy/local.md",
     "torture": "internals/testing.md",
     "lab": "internals/testing.md",
     "swarm": "internals/testing.md",
@@ -120,13 +121,13 @@ def section(name: str, command: click.Command) -> str:
 def pages() -> dict[Path, str]:
     commands = dict(subcommands(cli))
     contents = "".join(
-        f"| [`{name}`](#{name}) | {markdown((command.help or '').splitlines()[0])} |\n"
-        for name, command in commands.items()
-        if " " not in name
+        f"\n| {heading} | |\n|---|---|\n"
+        + "".join(f"| [`{n}`](#{n}) | {markdown(each.summary)} |\n" for n, each in group.items())
+        for heading, group in GROUPS.items()
     )
     text = (
         f"\n{option_table(CONNECTION_OPTIONS, click.Context(cli))}"
-        f"\n## All commands\n\n| command | what it does |\n|---|---|\n{contents}"
+        f"\n## All commands\n{contents}"
         + "".join(section(name, command) for name, command in commands.items())
     )
     return after_written_part(REFERENCE / "cli.md", "the commands' help texts", text)

@@ -30,7 +30,6 @@ RESULT = LoadResult(
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("", "give --servers to measure a cluster, or --disk"),
         (f"--disk . {SERVERS}", "--servers is for a cluster"),
         ("--disk . --rate 5", "--rate is for a cluster"),
         ("--disk no/such/place", "give an existing directory"),

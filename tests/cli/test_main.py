@@ -10,7 +10,9 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import QUORATE, error_of
 
-from quorate.cli.environment import unknown_variables, variables_of
+from quorate.cli.command_table import COMMANDS
+from quorate.cli.common.parameters import variables_of
+from quorate.cli.environment import unknown_variables
 from quorate.cli.main import cli
 from quorate.cli.serve.command import serve
 
@@ -45,7 +47,7 @@ def test_a_group_alone_prints_its_help(group):
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("set k v", "No such command 'set': the commands are serve, up, demo, "),
+        ("set k v", "No such command 'set': the commands are up, serve, status, "),
         (
             "--servers 127.0.0.1:1 get k",
             "No such option --servers before the command: put options after the command, as in `qu",
@@ -62,6 +64,25 @@ def test_usage_errors_say_what_to_type(typed, error):
     ended = quorate(*typed.split())
     assert (ended.returncode, ended.stdout) == (2, b"")
     assert error_of(ended).startswith(error)
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_the_summary_is_that_of_the_command(name):
+    command = cli.get_command(click.Context(cli), name)
+    assert COMMANDS[name].summary == command.help.splitlines()[0]
+
+
+@pytest.mark.parametrize("group", [(), ("member",), ("cert",)])
+def test_no_summary_is_cut_off(group):
+    _, _, below_usage = quorate(*group, "--help").stdout.partition(b"\n")
+    assert b"..." not in below_usage
+
+
+def test_the_help_imports_no_command():
+    program = "import sys; from quorate.cli.main import run; run(['--help']); print(*sys.modules)"
+    words = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert "acknowledge" in words
+    assert {command.module for command in COMMANDS.values()}.isdisjoint(words)
 
 
 # --------------------------------------------------------------------- streams

@@ -223,6 +223,19 @@ def test_status_keeps_its_timeout(silent_server):
     assert b"unreachable" in ended.stdout
 
 
+def test_status_finds_the_other_members(cluster):
+    given = cluster.servers[1].replace("127.0.0.1", "localhost")
+    table, _ = quorate("status", f"--servers={given}").stdout.decode().split("\n\n", 1)
+    assert [row.split()[-2] for row in table.splitlines()[1:]] == cluster.servers
+
+
+def test_status_gives_the_pid_of_the_leader(cluster):
+    leader = asyncio.run(cluster.wait_until_serving())
+    follower = next(server for server in cluster.servers if server != leader.client_address)
+    ended = quorate("status", f"--servers={follower}", "--leader-pid")
+    assert ended.stdout == b"%d\n" % cluster.pid(leader.id)
+
+
 def test_status_as_a_table(cluster, servers):
     leader = asyncio.run(cluster.wait_until_serving())
     lines = quorate("status", servers).stdout.decode().splitlines()

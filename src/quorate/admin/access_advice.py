@@ -1,6 +1,7 @@
 """Which options of a command help when a node refuses a login, a permission or a handshake."""
 
-PASSWORD_VARIABLE = "QUORATE_PASSWORD"  # noqa: S105 - its name
+from quorate.client.connection.environment import PASSWORD_VARIABLE
+
 ACCESS_ADVICE = {
     "NOAUTH": f"give --password-file, or set {PASSWORD_VARIABLE}",
     "WRONGPASS": f"check --user, and --password-file or {PASSWORD_VARIABLE}",

@@ -3,26 +3,17 @@
 import re
 from collections.abc import Iterator, Mapping
 
-import click
-
-from quorate.cli.common.cluster_options import CLUSTER_VARIABLES
+from quorate.cli.common.parameters import variables_of
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
 SOURCE_PASSWORD_VARIABLE = "QUORATE_SOURCE_PASSWORD"  # noqa: S105 - its name
-_OF_ALL_COMMANDS = (*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE)
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables
 _SET_BY_KUBERNETES = re.compile(
     r"\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)(_\w+)?)?)"
 )
-
-
-def variables_of(parameter: click.Parameter) -> list[str]:
-    """Lists the environment variables that set a parameter; the first one that is set wins."""
-    names = parameter.envvar or ()
-    return [names] if isinstance(names, str) else list(names)
 
 
 def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
@@ -32,7 +23,12 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
         for name in sorted(environment)
         if name.startswith(_PREFIX) and not _SET_BY_KUBERNETES.fullmatch(name)
     ]
-    if set(candidates) <= {*_OF_ALL_COMMANDS}:
+    if not candidates:  # then `quorate --help` imports no client
+        return
+    from quorate.cli.common.cluster_options import CLUSTER_VARIABLES  # noqa: PLC0415
+
+    known = [*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE]
+    if set(candidates) <= {*known}:
         return
     # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.
     from difflib import get_close_matches  # noqa: PLC0415
@@ -40,7 +36,7 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     from quorate.cli.serve.command import serve  # noqa: PLC0415
     from quorate.cli.serve.options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
 
-    known = [*_OF_ALL_COMMANDS, ADMIN_PASSWORD_VARIABLE]
+    known.append(ADMIN_PASSWORD_VARIABLE)
     known += [name for option in serve.params for name in variables_of(option)]
     for name in candidates:
         if name not in known:

@@ -12,46 +12,13 @@ import click
 from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.common.parameters import show_help_without_command
+from quorate.cli.command_table import COMMANDS, GROUPS
+from quorate.cli.common.parameters import show_help_without_command, variables_of
 from quorate.cli.common.streams import prepare_streams
-from quorate.cli.environment import unknown_variables, variables_of
+from quorate.cli.environment import unknown_variables
 from quorate.cli.serve.log_format import anticipate_log_format
 from quorate.compilation import BUILD
 from quorate.runtime.files.system_errors import explained
-
-_COMMANDS = {
-    "serve": "quorate.cli.serve.command",
-    "up": "quorate.cli.cluster.up",
-    "demo": "quorate.testing.demo.command",
-    "torture": "quorate.testing.torture.command",
-    "lab": "quorate.testing.lab.command",
-    "swarm": "quorate.testing.swarm.command",
-    "status": "quorate.cli.cluster.status",
-    "explain": "quorate.cli.cluster.explain",
-    "acknowledge": "quorate.cli.cluster.acknowledge",
-    "member": "quorate.cli.cluster.member",
-    "upgrade": "quorate.cli.cluster.upgrade",
-    "date": "quorate.cli.cluster.date",
-    "cert": "quorate.cli.cluster.cert",
-    "compare": "quorate.cli.cluster.compare",
-    "snapshot": "quorate.cli.cluster.snapshot",
-    "backup": "quorate.cli.backups.backup",
-    "recover": "quorate.cli.backups.recover",
-    "restore": "quorate.cli.backups.restore",
-    "verify": "quorate.cli.backups.verify",
-    "export": "quorate.cli.transfer.export",
-    "import": "quorate.cli.transfer.importing",
-    "bench": "quorate.cli.bench.command",
-    "put": "quorate.cli.operations",
-    "append": "quorate.cli.operations",
-    "incr": "quorate.cli.operations",
-    "get": "quorate.cli.operations",
-    "delete": "quorate.cli.operations",
-    "ttl": "quorate.cli.operations",
-    "scan": "quorate.cli.operations",
-    "shell": "quorate.cli.shell.command",
-    "check": "quorate.testing.checker.command",
-}
 
 
 class _LazyGroup(click.Group):
@@ -70,27 +37,39 @@ class _LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in _COMMANDS:
+        if args[0] not in COMMANDS:
             raise click.UsageError(
-                f"No such command {args[0]!r}: the commands are {', '.join(_COMMANDS)}", ctx
+                f"No such command {args[0]!r}: the commands are {', '.join(COMMANDS)}", ctx
             )
         return super().resolve_command(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        return list(_COMMANDS)
+        return list(COMMANDS)
 
     def get_command(
         self,
         ctx: click.Context,  # noqa: ARG002 - click's signature
         cmd_name: str,
     ) -> click.Command | None:
-        module = _COMMANDS.get(cmd_name)
-        if module is None:
+        if cmd_name not in COMMANDS:
             return None
         name = f"{cmd_name}_" if keyword.iskeyword(cmd_name) else cmd_name
-        command = getattr(importlib.import_module(module), name)
+        command = getattr(importlib.import_module(COMMANDS[cmd_name].module), name)
         assert isinstance(command, click.Command)
+        if isinstance(command, click.Group):
+            for each in command.commands.values():  # click would cut long summaries off
+                each.short_help = (each.help or "").partition("\n")[0]
         return command
+
+    def format_commands(
+        self,
+        ctx: click.Context,  # noqa: ARG002 - click's signature
+        formatter: click.HelpFormatter,
+    ) -> None:
+        width = max(map(len, COMMANDS))
+        for heading, group in GROUPS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(n.ljust(width), each.summary) for n, each in group.items()])
 
 
 @click.group(
@@ -101,7 +80,11 @@ class _LazyGroup(click.Group):
 @click.version_option(package_name="quorate", message=f"%(prog)s %(version)s ({BUILD})")
 @click.pass_context
 def cli(ctx: click.Context) -> None:
-    """A replicated key/value store on Raft: strongly consistent, exactly once, durable."""
+    """A replicated key/value store on Raft: strongly consistent, exactly once, durable.
+
+    To try it, run `quorate up`, and `quorate shell` in a second terminal. `quorate COMMAND --help`
+    describes a command.
+    """
     show_help_without_command(ctx)
 
 
@@ -114,8 +97,8 @@ def main(context_object: object = None) -> NoReturn:
     arguments = sys.argv[1:]
     prepare_streams()
     anticipate_log_format(arguments, os.environ)
-    if arguments and arguments[0] in _COMMANDS:
-        _import_without_collection(_COMMANDS[arguments[0]])
+    if arguments and arguments[0] in COMMANDS:
+        _import_without_collection(COMMANDS[arguments[0]].module)
     sys.exit(run(arguments, context_object))
 
 

@@ -100,8 +100,9 @@ class _Server:
         config, tls, stop = self._config, self._tls, self._stop
         handle_signals(stop.signal, log.info, None if tls is None else tls.reload)
         try:
+            host = config.client_address.rpartition(":")[0]
             # First, so that a node which waits for its cluster answers health checks.
-            async with serving_http(config.listen_http, self._site.answer, tls):
+            async with serving_http(config.listen_http, self._site.answer, tls, host=host):
                 await check_is_new(config, self._environment, self._access)
                 await self._open_and_serve()
         except ClusterExistsError:

@@ -132,7 +132,6 @@ def test_termination_leaves_no_file(tmp_path):
 @pytest.mark.parametrize(
     ("arguments", "status", "message"),
     [
-        ("", 2, "give --servers for a running cluster, or --from"),
         ("--from {}/other --servers 127.0.0.1:1", 2, "either --servers or --from"),
         ("{}/other --from {}/other --force", 2, "FILE is the backup itself"),
         ("{} --from {}/other", 2, "is a folder"),

@@ -4,7 +4,8 @@ import io
 
 import pytest
 
-from quorate.cli.cluster.status import NodeReport, advice_on_level, describe_builds, print_tables
+from quorate.cli.cluster.node_reports import NodeReport
+from quorate.cli.cluster.status import advice_on_level, describe_builds, print_tables
 from quorate.cli.common.formatting import format_bytes, format_share
 from quorate.node.findings.durations import format_duration
 from quorate.protocol.status import SnapshotProgress
@@ -79,6 +80,13 @@ def test_the_second_table_has_the_snapshots():
         "no room on the disk: will try again",
         "receiving 1234000: 0 of 114.0 MiB",
     ]
+
+
+def test_without_snapshots_there_is_no_table_of_them():
+    file = io.StringIO()
+    node = NodeReport(id=1, role="leader", snapshot_index=0, client_address="a:1", reachable=True)
+    print_tables([node], file, is_terminal=False)
+    assert [line.split()[1] for line in file.getvalue().splitlines()] == ["ROLE", "leader"]
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 200])

@@ -6,11 +6,13 @@ import fcntl
 import os
 import signal
 import socket
+import subprocess
 
 import pytest
+from tests.cli import in_process
 from tests.server.web.site import Port
 from tests.support.eventually import eventually
-from tests.support.running import HANG_S, error_of, free_base_port, quorate, up
+from tests.support.running import HANG_S, QUORATE, Lines, error_of, free_base_port, quorate, up
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.ask import ask, ask_status
@@ -43,6 +45,8 @@ def test_stop_and_start_again(tmp_path):
     with up("--dir", directory, "--base-port", base_port, "--nodes", 3) as first:
         assert first.wait_until_ready() == servers
         assert first.output.seen[0].startswith("new cluster local-")
+        assert first.output.wait_for("export") == f"  export QUORATE_SERVERS={servers}"
+        assert (directory / ".gitignore").read_text() == "*\n"
         with Clerk(servers) as clerk:
             clerk.put("k", "v", timeout=HANG_S)
         first.stop(signal.SIGINT)
@@ -87,13 +91,21 @@ def test_new_cluster_has_the_latest_level(tmp_path, options):
 
 
 @pytest.mark.long
-def test_dead_nodes_are_reported(tmp_path):
+def test_dead_nodes_are_reported_and_started_again(tmp_path):
     with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
-        running.wait_until_ready()
+        servers = f"--servers={running.wait_until_ready()}"
         leader = int(running.output.seen[-1].split()[2])
         os.kill(running.pids.pop(leader - 1), signal.SIGKILL)
-        assert running.output.wait_for("died") == f"node {leader}: died, killed by SIGKILL"
+        assert running.output.wait_for("died") == (
+            f"node {leader}: died, killed by SIGKILL; to start it again, run `quorate up "
+            f"--restart-dead --dir {tmp_path}`"
+        )
         assert running.output.wait_for("new leader").split()[3] != str(leader)
+        assert "`quorate up --restart-dead`" in quorate("explain", servers).stdout.decode()
+        ended = quorate("up", "--restart-dead", "--dir", tmp_path)
+        assert (ended.returncode, ended.stdout) == (0, b"node %d serves again\n" % leader)
+        started = running.output.wait_for(f"node {leader}: started, pid ")
+        running.pids.append(int(started.split()[4].rstrip(",")))
         for pid in running.pids:
             os.kill(pid, signal.SIGKILL)
         assert running.wait() == (1, "quorate: error: all nodes have ended\n")
@@ -118,6 +130,43 @@ def test_no_node_can_start(tmp_path):
     with up("--dir", tmp_path) as running:
         assert f"{segment} is damaged at byte 0" in running.output.wait_for("node 1: died")
         assert running.wait() == (1, "quorate: error: all nodes have ended\n")
+
+
+@pytest.mark.long
+def test_a_restored_directory_is_served(tmp_path):
+    """An empty cluster was begun inside it."""
+    base_port, restored = free_base_port(), tmp_path / "restored"
+    with up("--dir", tmp_path / "old", "--base-port", base_port, "--nodes", 1) as running:
+        server = running.wait_until_ready()
+        with Clerk(server) as clerk:
+            clerk.put("k", "v", timeout=HANG_S)
+        running.stop()
+    new = ("--cluster-id=two", f"--client={server}", f"--peer=127.0.0.1:{base_port + 1000}")
+    ended = in_process.quorate(
+        "restore", tmp_path / "old/node-1/data", "--data-dir", restored, *new
+    )
+    assert ended.returncode == 0, ended.stderr
+    with up("--dir", restored) as running:
+        assert running.wait_until_ready() == server
+        with Clerk(server) as clerk:
+            assert clerk.get("k", timeout=HANG_S) == b"v"
+        running.stop()
+
+
+@pytest.mark.soak
+def test_enter_starts_a_dead_node(tmp_path):
+    keyboard, terminal = os.openpty()
+    command = [*QUORATE, "up", f"--dir={tmp_path}", f"--base-port={free_base_port()}", "--nodes=2"]
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal) as process:
+        output = Lines(os.fdopen(os.dup(keyboard)))
+        try:
+            pid = int(output.wait_for("node 2: started").split()[4].rstrip(","))
+            os.kill(pid, signal.SIGKILL)
+            assert "press Enter" in output.wait_for("node 2: died")
+            os.write(keyboard, b"\n")
+            output.wait_for("node 2: started")
+        finally:
+            process.terminate()
 
 
 # --------------------------------------------------------------------- refusals
@@ -145,6 +194,10 @@ def test_a_port_in_use(tmp_path):
         error = refusal("--dir", tmp_path / "new", "--base-port", base_port)
     assert error.startswith(f"127.0.0.1:{base_port} is in use")
     assert not (tmp_path / "new").exists()
+
+
+def test_a_restart_needs_a_running_cluster(tmp_path):
+    assert f"no `quorate up` runs in {tmp_path}" in refusal("--restart-dead", "--dir", tmp_path)
 
 
 def test_a_damaged_cluster_file(tmp_path):
@@ -175,6 +228,7 @@ def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
         first.stop()
     with up("--dir", tmp_path) as second:
         second.output.wait_for("asks for a login")
+        assert second.wait_until_ready() == server
         second.stop()
 
 

@@ -178,7 +178,7 @@ def test_errors_name_the_origin_of_a_value(node, tmp_path, monkeypatch):
 
 
 def test_missing_and_unknown_options(node):
-    assert "Missing option '--id'" in refusal("serve", status=2)
+    assert "Missing option '--id'" in refusal("serve", f"--data-dir={node.directory}", status=2)
     assert "No such option" in refusal(*node.arguments, "--colour=red", status=2)
     assert "No such command" in refusal("surf", status=2)
 

@@ -1,5 +1,6 @@
 """`quorate bench`: its options, and the choice between a cluster and a disk."""
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +10,8 @@ from click.core import ParameterSource
 from quorate.cli.bench.cluster import bench_cluster
 from quorate.cli.bench.disk import bench_disk
 from quorate.cli.bench.plan import DEFAULT_CONNECTIONS, DEFAULT_KEYS, make_plan
-from quorate.cli.common.cluster_options import optional_cluster_options
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
 from quorate.client.connection.access import Access
 
@@ -17,7 +19,7 @@ _OF_DISK = {"disk", "seconds", "as_json"}
 
 
 @click.command()
-@optional_cluster_options
+@partial(cluster_options, unless="disk")
 @click.option("--disk", type=Directory(), help="Measure the disk of this directory instead.")
 @click.option(
     "--seconds",
@@ -82,7 +84,7 @@ def bench(
 ) -> None:
     """Measures the speed of a cluster, or of a disk.
 
-    With --servers, it measures writes and reads a second and their latency, in a few loads or in
+    In a cluster, it measures writes and reads a second and their latency, in a few loads or in
     the one that --connections, --pipeline and --rate describe. It uses its own keys and removes
     them. A load without --rate saturates the cluster, which slows other clients down.
 
@@ -93,10 +95,9 @@ def bench(
     if disk is not None:
         _refuse_options_of_cluster(click.get_current_context())
         bench_disk(disk, seconds=seconds, as_json=as_json)
-    elif servers:
-        bench_cluster(servers, access, make_plan(seconds=seconds, **loads), as_json=as_json)
     else:
-        raise click.UsageError("give --servers to measure a cluster, or --disk to measure a disk")
+        plan = make_plan(seconds=seconds, **loads)
+        bench_cluster(servers_to_change(servers, access), access, plan, as_json=as_json)
 
 
 def _refuse_options_of_cluster(ctx: click.Context) -> None:

@@ -7,6 +7,7 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import survey
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.parameters import answer_timeout_option
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import NoAnswerError, ask
@@ -23,7 +24,7 @@ def acknowledge(finding: str, servers: tuple[str, ...], access: Access, timeout:
 
     A later loss or gap is reported again. The exit status is 1 if a node was not reached.
     """
-    asyncio.run(_acknowledge(finding, servers, access, timeout))
+    asyncio.run(_acknowledge(finding, servers_to_change(servers, access), access, timeout))
 
 
 async def _acknowledge(

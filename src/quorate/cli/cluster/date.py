@@ -9,6 +9,7 @@ from quorate.admin.leader_client import LeaderClient
 from quorate.admin.orders import LeaderOrder, carry_out
 from quorate.archive.names import format_date
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
@@ -50,6 +51,8 @@ def date(
     if correct and advance:
         raise click.UsageError("give either --correct or --advance")
     option = "--correct" if correct else "--advance" if advance else None
+    if option is not None:
+        servers = servers_to_change(servers, access)
     asyncio.run(_run(servers, access, option, timeout_s=timeout))
 
 

@@ -6,9 +6,10 @@ import click
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.explanation import explanation
-from quorate.admin.survey import survey
+from quorate.admin.survey import best_informed, survey
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import answer_timeout_option
+from quorate.cli.up.advice import advice_on_dead_nodes
 from quorate.client.connection.access import Access
 
 
@@ -23,6 +24,8 @@ def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     """
     seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
     lines, serves = explanation(seen.statuses, seen.errors)
+    if seen.statuses:
+        lines += advice_on_dead_nodes(best_informed(seen.statuses).members, seen.errors)
     for line in lines:
         click.echo(line)
     if not serves:

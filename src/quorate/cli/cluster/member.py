@@ -24,6 +24,7 @@ from quorate.admin.orders import (
     promotion,
 )
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.common.parameters import NodeNumber, Seconds, show_help_without_command
 from quorate.cli.common.progress_line import ProgressLine
@@ -55,6 +56,8 @@ def _leader_command(work: Callable[..., Awaitable[str]]) -> _Command:
     def command(
         *, servers: tuple[str, ...], access: Access, timeout: float, **arguments: object
     ) -> None:
+        servers = servers_to_change(servers, access)
+
         async def run() -> str:
             return await work(LeaderClient(servers, timeout_s=timeout, access=access), **arguments)
 

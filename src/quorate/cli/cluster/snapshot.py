@@ -11,6 +11,7 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.cluster.status import format_progress
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.formatting import format_bytes
 from quorate.cli.common.parameters import Seconds
 from quorate.cli.common.progress_line import ProgressLine
@@ -47,6 +48,7 @@ def snapshot(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     whenever their logs have grown large enough. Ask for one to make the next start quick, or after
     freeing a full disk. If a node fails, the others still take theirs, and the exit status is 1.
     """
+    servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
     asyncio.run(_take_snapshots(servers, access, timeout))
 

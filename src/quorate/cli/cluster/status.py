@@ -4,15 +4,16 @@ import asyncio
 import sys
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import IO
 
 import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.one_cluster import common_cluster
-from quorate.admin.survey import ask_each, ask_through, check_admitted, statuses_in
+from quorate.cli.cluster.node_reports import ClusterReport, NodeReport, ask_nodes
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import uses_default_servers
 from quorate.cli.common.formatting import (
     Row,
     format_bytes,
@@ -21,140 +22,112 @@ from quorate.cli.common.formatting import (
     print_rich_table,
 )
 from quorate.cli.common.parameters import answer_timeout_option
+from quorate.cli.up.advice import advice_on_dead_nodes
 from quorate.client.connection.access import Access
-from quorate.client.connection.ask import AccessRefusedError, UncheckedLoginError
-from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.durations import format_duration
 from quorate.node.findings.summary import summarize
+from quorate.protocol.addresses import is_loopback
 from quorate.protocol.status import (
-    ArchiveStatus,
     CertificateStatus,
-    FindingStatus,
-    NodeStatus,
     SnapshotProgress,
 )
 from quorate.wire.announcement import LEVELS
 
 
-class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
-    """One node, as `quorate status --json` lists it.
-
-    If no answer has come from the node, only `client_address` and `reachable` are known; all other
-    fields are None.
-
-    Attributes:
-        id: its number.
-        role: `follower`, `pre-candidate`, `candidate` or `leader`.
-        term: its current term.
-        commit_index: up to which index it knows the log to be committed.
-        last_applied: up to which index it has applied the log.
-        raft_state_bytes: the size of its persisted Raft state.
-        snapshot_index: the last log index that its newest snapshot covers; 0 without one.
-        snapshot_bytes: the size of that snapshot; 0 without one.
-        snapshot_age_ms: the age of that snapshot in cluster time; None without one.
-        snapshot_is_lost: whether its snapshot is unreadable; it then waits for the leader's.
-        snapshot_has_failed: whether there was no disk space for the last snapshot that it began.
-        snapshot_taking: the progress of a snapshot that it is taking.
-        snapshot_receiving: the progress of a snapshot that the leader is sending to it.
-        snapshot_restoring: the progress of a snapshot that it is reading.
-        snapshots_sending: the progress of snapshots that it is sending to followers.
-        client_address: where it serves clients; the address that was asked if it did not answer.
-        pid: its process id.
-        level: the cluster's feature level, as far as the node has applied the log.
-        latest_level: the latest level that the node offers.
-        build: whether its core is `compiled` or `interpreted`.
-        tls_mode: `off`, `allow`, `prefer` or `require`.
-        certificates: the certificates that it uses for new connections.
-        archive: the archive's state as the node last saw it; also None without `--archive`.
-        findings: the problems that it reports.
-        reachable: whether it has answered this machine. If not, another node may have asked it.
-    """
-
-    id: int | None = None
-    role: str | None = None
-    term: int | None = None
-    commit_index: int | None = None
-    last_applied: int | None = None
-    raft_state_bytes: int | None = None
-    snapshot_index: int | None = None
-    snapshot_bytes: int | None = None
-    snapshot_age_ms: int | None = None
-    snapshot_is_lost: bool | None = None
-    snapshot_has_failed: bool | None = None
-    snapshot_taking: SnapshotProgress | None = None
-    snapshot_receiving: SnapshotProgress | None = None
-    snapshot_restoring: SnapshotProgress | None = None
-    snapshots_sending: tuple[SnapshotProgress, ...] | None = None
-    client_address: str
-    pid: int | None = None
-    level: int | None = None
-    latest_level: int | None = None
-    build: str | None = None
-    tls_mode: str | None = None
-    certificates: tuple[CertificateStatus, ...] | None = None
-    archive: ArchiveStatus | None = None
-    findings: tuple[FindingStatus, ...] | None = None
-    reachable: bool
-
-
 @click.command()
 @cluster_options
 @answer_timeout_option
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
-def status(*, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool) -> None:
-    """Shows the state of each given node.
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="Print a JSON list. If servers are given, it has only those nodes, in their order.",
+)
+@click.option(
+    "--leader-pid",
+    is_flag=True,
+    help="Print only the process id of the leader, if it runs on this machine.",
+)
+def status(
+    *, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool, leader_pid: bool
+) -> None:
+    """Shows the state of each node.
 
     That is its role, its term, how far its log is committed and applied, its snapshots, its
-    archive, when its certificates expire, and what is wrong. The exit status is 1 if no node
-    answers.
+    archive, when its certificates expire, and what is wrong. The given nodes name the other
+    members. The exit status is 1 if no node answers.
     """
-    reports = asyncio.run(_reports(servers, access, timeout))
+    if as_json and leader_pid:
+        raise click.UsageError("give either --json or --leader-pid")
+    if not as_json and not leader_pid:
+        show_status(servers, access, timeout)
+        return
+    seen = _ask(servers, access, timeout, adds_members=leader_pid or uses_default_servers())
     if as_json:
-        click.echo(msgspec.json.format(msgspec.json.encode(reports)))
-    else:
-        print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
-        if builds := describe_builds(reports):
-            click.echo(f"\n{builds}")
-        if (advice := advice_on_level(reports)) is not None:
-            click.echo(f"\n{advice}")
-        if found := summarize({r.id: r.findings or () for r in reports if r.id is not None}):
-            click.echo("".join(f"\n{each.line}" for each in found))
-    if not any(report.reachable for report in reports):
+        click.echo(msgspec.json.format(msgspec.json.encode(seen.nodes)))
+    _check_answered(seen)
+    if leader_pid:
+        click.echo(_pid_of_leader(seen))
+
+
+def show_status(servers: Sequence[str], access: Access, timeout_s: float) -> None:
+    """Prints the state of these nodes and of the other members of their cluster.
+
+    Raises:
+        CommandFailure: none of them answers.
+    """
+    seen = _ask(servers, access, timeout_s, adds_members=True)
+    if not uses_default_servers() or any(r.reachable for r in seen.nodes):
+        _print_text(seen)
+    _check_answered(seen)
+
+
+def _ask(
+    servers: Sequence[str], access: Access, timeout_s: float, *, adds_members: bool
+) -> ClusterReport:
+    seen = asyncio.run(ask_nodes(servers, access, timeout_s, adds_members=adds_members))
+    if not uses_default_servers() or not seen.members:
+        return seen
+    used = {member.client_address for member in seen.members}  # it may have fewer than three
+    return seen._replace(nodes=[r for r in seen.nodes if r.id or r.client_address in used])
+
+
+def _check_answered(seen: ClusterReport) -> None:
+    if not any(report.reachable for report in seen.nodes):
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
 
-async def _reports(servers: Sequence[str], access: Access, timeout_s: float) -> list[NodeReport]:
-    """Asks each node for its status. A node that does not answer is asked through the others."""
-    answers = await ask_each(servers, timeout_s=timeout_s, access=access)
-    check_admitted(answers)
-    for answer in answers:
-        if isinstance(answer, AccessRefusedError | UncheckedLoginError):
-            click.echo(f"quorate: warning: {answer}", err=True)
-    statuses = statuses_in(answers)
+def _print_text(seen: ClusterReport) -> None:
+    ids = {member.client_address: member.id for member in seen.members}
+    reports = [msgspec.structs.replace(r, id=r.id or ids.get(r.client_address)) for r in seen.nodes]
+    reports.sort(key=lambda report: (report.id is None, report.id))
+    print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
+    if builds := describe_builds(reports):
+        click.echo(f"\n{builds}")
+    if (advice := advice_on_level(reports)) is not None:
+        click.echo(f"\n{advice}")
+    found = summarize({r.id: r.findings for r in reports if r.id and r.findings is not None})
+    if lines := [*(each.line for each in found), *advice_on_dead_nodes(seen.members, seen.errors)]:
+        click.echo("".join(f"\n{line}" for line in lines))
+
+
+def _pid_of_leader(seen: ClusterReport) -> int:
+    """Returns a number that is safe to give to `kill`: it must not mean another process here."""
+    leaders = [report for report in seen.nodes if report.role == "leader"]
+    leader = max(leaders, key=lambda report: report.term or 0, default=None)
+    if leader is None or leader.pid is None:
+        raise CommandFailure("there is no leader: try again in a second, or run `quorate explain`")
     try:
-        common_cluster(statuses)
-    except CommandFailure as mixture:  # the table helps to find the node that does not belong
-        click.echo(f"quorate: warning: {mixture}", err=True)
-    by_server = dict(zip(servers, statuses, strict=True))
-    reachable = [server for server, found in by_server.items() if found is not None]
-    members = [member for found in statuses if found is not None for member in found.members]
-    unreachable = {m.id for m in members if m.client_address in by_server.keys() - {*reachable}}
-    forwarded = await ask_through(
-        reachable, sorted(unreachable), timeout_s=timeout_s, access=access
-    )
-    by_address = {found.client_address: found for found in forwarded}
-    return [
-        _report(server, found or by_address.get(server), reachable=found is not None)
-        for server, found in by_server.items()
-    ]
-
-
-def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:
-    if status is None:
-        return NodeReport(client_address=server, reachable=False)
-    status = msgspec.structs.replace(status, findings=findings_of(status))
-    fields = [name for name in NodeReport.__struct_fields__ if name != "reachable"]
-    return NodeReport(reachable=reachable, **{name: getattr(status, name) for name in fields})
+        arguments = Path(f"/proc/{leader.pid}/cmdline").read_bytes().split(b"\0")
+    except OSError:
+        arguments = []
+    is_node = b"serve" in arguments and any(b"quorate" in argument for argument in arguments)
+    if not is_node or not is_loopback(leader.client_address):
+        raise CommandFailure(
+            f"node {leader.id} leads at {leader.client_address}, and its process {leader.pid} may "
+            "be on another machine or in a container: stop it there"
+        )
+    return leader.pid
 
 
 # ---------------------------------------------------------------------- the nodes
@@ -312,10 +285,10 @@ def print_tables(
         for position, report in enumerate(reports)
         if report.role in styles
     }
-    answered = [report for report in reports if report.id is not None]
+    answered = [report for report in reports if report.role is not None]
     snapshots = [row for report in answered for row in _snapshot_rows(report)]
     tables: list[tuple[Row, list[list[str]], dict[int, str]]] = [(_HEADINGS, nodes, node_styles)]
-    if snapshots:
+    if any(report.snapshot_index or _snapshot_activities(report) for report in answered):
         tables.append((_SNAPSHOT_HEADINGS, snapshots, {}))
     if any(report.archive for report in answered):
         tables.append((_ARCHIVE_HEADINGS, [_archive_row(report) for report in answered], {}))

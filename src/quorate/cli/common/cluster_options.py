@@ -8,21 +8,20 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from quorate.admin.access_advice import ACCESS_ADVICE, PASSWORD_VARIABLE
+from quorate.admin.access_advice import ACCESS_ADVICE
 from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.default_servers import warn_if_no_default_node_runs
 from quorate.cli.common.parameters import Directory
 from quorate.cli.common.password_variable import with_password_from
 from quorate.client.connection.access import ANONYMOUS, access_to, client_context, read_password
+from quorate.client.connection.environment import PASSWORD_VARIABLE, tls_files
 from quorate.client.core.urls import Urls, parse_urls
+from quorate.protocol.addresses import DEFAULT_PORT, DEFAULT_SERVERS
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
-def _parse_servers(
-    ctx: click.Context, _parameter: click.Parameter, text: str | None
-) -> Urls | None:
-    if text is None:
-        return None
+def _parse_servers(ctx: click.Context, _parameter: click.Parameter, text: str) -> Urls:
     try:
         urls = parse_urls(text)
     except ValueError as error:
@@ -38,9 +37,11 @@ def _parse_servers(
 _OPTIONS: dict[str, dict[str, Any]] = {
     "servers": {
         "metavar": "HOST:PORT,...",
-        "required": True,
+        "default": ",".join(DEFAULT_SERVERS),
+        "show_default": True,
         "callback": _parse_servers,
-        "help": "Client addresses of the cluster's nodes, separated by commas.",
+        "help": "Client addresses of the cluster's nodes, separated by commas. A host alone "
+        f"means its port {DEFAULT_PORT}, and a port alone the previous host or this machine.",
     },
     "tls": {"is_flag": True, "help": "Use TLS. The next four options and rediss:// imply it."},
     "tls_dir": {
@@ -60,23 +61,20 @@ _VARIABLES = {name: f"QUORATE_{name.upper()}" for name in _OPTIONS}
 CLUSTER_VARIABLES = (*_VARIABLES.values(), PASSWORD_VARIABLE)
 
 
-def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the options to a command, which takes them as `servers` and `access`."""
-    return _add_options(command, _OPTIONS)
+def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callable[..., Any]:
+    """Adds the options to a command, which takes them as `servers` and `access`.
 
+    A command that changes the cluster as a whole passes them through `servers_to_change`.
 
-def optional_cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Like `cluster_options`, but `servers` is empty if none are given."""
-    return _add_options(command, _OPTIONS | {"servers": _OPTIONS["servers"] | {"required": False}})
+    Args:
+        command: the command's function.
+        unless: a parameter with which the command uses no cluster, and gets no servers.
+    """
 
-
-def _add_options(
-    command: Callable[..., Any], options: dict[str, dict[str, Any]]
-) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_access(
         *,
-        servers: Urls | None,
+        servers: Urls,
         tls: bool,
         tls_dir: Path | None,
         ca: Path | None,
@@ -86,9 +84,9 @@ def _add_options(
         password_file: Path | None,
         **others: object,
     ) -> object:
-        if servers is None:
+        if others.get(unless) is not None:
             return command(servers=(), access=ANONYMOUS, **others)
-        files = _tls_files(tls_dir, ca, cert, key_file)
+        files = tls_files(tls_dir, ca, cert, key_file)
         try:
             context = client_context(*files) if tls or any(files) else None
             password = None if password_file is None else read_password(password_file)
@@ -97,9 +95,10 @@ def _add_options(
         access = access_to(servers, user, password, context)
         if password is None:
             access = with_password_from(PASSWORD_VARIABLE, access, servers.servers)
+        warn_if_no_default_node_runs()
         return command(servers=servers.servers, access=access, **others)
 
-    for name, settings in reversed(options.items()):
+    for name, settings in reversed(_OPTIONS.items()):
         parameter = "key_file" if name == "key" else name  # some commands have an argument KEY
         flag = f"--{name.replace('_', '-')}"
         option = click.option(
@@ -107,17 +106,3 @@ def _add_options(
         )
         option(with_access)
     return with_access
-
-
-def _tls_files(
-    directory: Path | None, ca: Path | None, cert: Path | None, key: Path | None
-) -> tuple[Path | None, ...]:
-    """Returns the arguments of `client_context`; the folder supplies files without an option."""
-    crl = None
-    if directory is not None and ca is None:
-        ca = directory / "ca.crt"
-        if (directory / "ca.crl").exists():
-            crl = directory / "ca.crl"
-    if directory is not None and cert is None and (directory / "client.key").exists():
-        cert, key = directory / "client.crt", key or directory / "client.key"
-    return ca, cert, key, crl

@@ -20,6 +20,12 @@ def show_help_without_command(ctx: click.Context) -> None:
         ctx.exit(ExitStatus.USAGE)
 
 
+def variables_of(parameter: click.Parameter) -> list[str]:
+    """Lists the environment variables that set a parameter; the first one that is set wins."""
+    names = parameter.envvar or ()
+    return [names] if isinstance(names, str) else list(names)
+
+
 class NodeNumber(click.IntRange):
     name = "id"
 

@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
@@ -28,6 +29,7 @@ from quorate.cli.serve.log_format import (
 from quorate.cli.serve.next_start import NextStartReader
 from quorate.cli.serve.options import DEFAULT_ARCHIVE_HOLD_BYTES, ServeOptions, fitted_server_config
 from quorate.cli.serve.rejoining import run_rejoining
+from quorate.cli.serve.single_node import has_variables, prepare_single_node, with_single_defaults
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.lua.self_check import LuaDiffersError
 from quorate.node.limits import NodeLimits
@@ -56,9 +58,11 @@ _ARGUMENTS = "quorate.arguments"
 
 
 class _ServeCommand(click.Command):
-    """Keeps its arguments, so that a running node can check its next start."""
+    """Means `--single` without options, and keeps its arguments for checks of the next start."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and not has_variables(self):
+            args = ["--single"]
         ctx.meta[_ARGUMENTS] = tuple(args)
         return super().parse_args(ctx, args)
 
@@ -76,14 +80,19 @@ class _ServeCommand(click.Command):
     "--id",
     type=NodeNumber(),
     envvar="QUORATE_ID",
-    required=True,
-    help="This node's number, unique in the cluster.",
+    help="This node's number, unique in the cluster. Required without --single.",
 )
 @click.option(
     "--data-dir",
     envvar="QUORATE_DATA_DIR",
-    required=True,
-    help="This node's data directory. No other node may use it.",
+    help="This node's data directory. No other node may use it. Required without --single.",
+)
+@click.option(
+    "--single",
+    is_flag=True,
+    envvar="QUORATE_SINGLE",
+    help="Run a cluster of one node, and create it if needed. By default it is node 1, with its "
+    "data in ./quorate-node, and has the ports 7001, 8001 and 9001 of 127.0.0.1.",
 )
 @click.option(
     "--client",
@@ -395,6 +404,8 @@ def serve(
 ) -> None:
     """Runs one node until SIGTERM or Ctrl-C.
 
+    Without any option or variable, it runs a cluster of one node on this machine, as with --single.
+
     Every option can also be set by an environment variable: QUORATE_ and its name, such as
     QUORATE_DATA_DIR for --data-dir. The configuration file accepts all options except --config,
     --initialize, --reset-admin and --stop-with-stdin. The command line overrides environment
@@ -403,6 +414,8 @@ def serve(
     make_threads_small()
     start_log(log_format)
     config = _config_of(ctx)
+    if ctx.params["single"]:
+        prepare_single_node(config)
     reader = NextStartReader(config, _files_of(ctx), partial(_read_again, ctx.meta[_ARGUMENTS]))
     config_file = str(ctx.params["config"].absolute()) if ctx.params["config"] else ""
     config = msgspec.structs.replace(config, config_file=config_file, next_start=reader)
@@ -433,9 +446,18 @@ def _config_of(ctx: click.Context) -> ServerConfig:
         name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT
     }
     try:
-        return fitted_server_config(msgspec.convert(ctx.params, ServeOptions), given=given)
+        return fitted_server_config(msgspec.convert(_completed(ctx), ServeOptions), given=given)
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
+
+
+def _completed(ctx: click.Context) -> Mapping[str, object]:
+    if ctx.params["single"]:
+        return with_single_defaults(ctx.params)
+    for option in ctx.command.params:
+        if option.name in {"id", "data_dir"} and ctx.params[option.name] is None:
+            raise click.MissingParameter("For a trial with one node, add --single", ctx, option)
+    return ctx.params
 
 
 def _files_of(ctx: click.Context) -> list[Path]:

@@ -3,6 +3,7 @@
 Options that concern a single start, such as `--initialize`, are not allowed in it.
 """
 
+import os
 import tomllib
 import unicodedata
 from pathlib import Path
@@ -25,6 +26,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     id: int | None = None
     data_dir: str | None = None
+    single: bool | None = None
     client: str | None = None
     peer: str | None = None
     listen_client: _Texts = None
@@ -118,5 +120,18 @@ def use_config_file(
         for key in ("members", "join", "listen_client", "listen_peer", "listen_http"):
             if isinstance(values[key], str):
                 values[key] = [values[key]]
-        ctx.default_map = {key: value for key, value in values.items() if value is not None}
+        ctx.default_map = {
+            key: _as_argument(value) if isinstance(value, str) else value
+            for key, value in values.items()
+            if value is not None
+        }
     return path
+
+
+def _as_argument(text: str) -> str:
+    """Lets a path keep its UTF-8 bytes if the locale lacks its characters, as an argument does."""
+    try:
+        os.fsencode(text)
+    except UnicodeEncodeError:
+        return os.fsdecode(text.encode())
+    return text

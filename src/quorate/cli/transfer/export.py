@@ -4,6 +4,7 @@ import contextlib
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 import click
@@ -11,7 +12,7 @@ from click.core import ParameterSource
 
 from quorate.archive.points_in_time import PointInTime
 from quorate.cli.backups.sources import PointInTimeType
-from quorate.cli.common.cluster_options import optional_cluster_options
+from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds, WholeNumber
 from quorate.cli.common.progress_line import ProgressLine
@@ -34,7 +35,7 @@ def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> 
 
 @click.command()
 @click.argument("file", default="-", callback=_parse_file)
-@optional_cluster_options
+@partial(cluster_options, unless="source")
 @click.option(
     "--from",
     "source",
@@ -90,7 +91,7 @@ def export(
 
     Users and sessions are not exported: `quorate backup` keeps those.
     """
-    _check_source(file, servers, source, point)
+    _check_source(file, source, point)
     has_summary = not is_stream(file)
     counts: Counter[str] = Counter()
     with (
@@ -111,14 +112,10 @@ def export(
     click.echo(f"{click.format_filename(str(file))}: {_summary(counts)}; no users or sessions")
 
 
-def _check_source(
-    file: Path | None, servers: tuple[str, ...], source: str | None, point: PointInTime | None
-) -> None:
+def _check_source(file: Path | None, source: str | None, point: PointInTime | None) -> None:
     if source is None:
         if point is not None:
             raise click.UsageError("--at is a moment of an archive: give that with --from")
-        if not servers:
-            raise click.UsageError("give --servers for a running cluster, or --from for a backup")
     elif click.get_current_context().get_parameter_source("servers") is ParameterSource.COMMANDLINE:
         raise click.UsageError("give either --servers or --from")
     elif file is not None and file.exists() and Path(source).exists() and file.samefile(source):

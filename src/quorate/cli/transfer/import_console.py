@@ -9,6 +9,7 @@ from types import FrameType
 import click
 
 from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.terminal import is_in_background
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.files.system_errors import cause_of
 from quorate.tools.importing.reports import ImportFailedError
@@ -99,7 +100,7 @@ class ImportConsole:
         return is_asked or has_line
 
     def _has_line(self, timeout_s: float) -> bool:
-        descriptors = [_STDIN] if self._has_input and not _is_in_background() else []
+        descriptors = [_STDIN] if self._has_input and not is_in_background() else []
         if not select.select(descriptors, [], [], timeout_s)[0]:
             return False
         try:
@@ -108,11 +109,3 @@ class ImportConsole:
             data = b""
         self._has_input = bool(data)
         return b"\n" in data
-
-
-def _is_in_background() -> bool:
-    """Whether a read of standard input would make the terminal stop this process."""
-    try:
-        return os.tcgetpgrp(_STDIN) != os.getpgrp()
-    except OSError:
-        return False

@@ -15,6 +15,7 @@ from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.parameters import Directory, Seconds, Size
 from quorate.cli.common.password_variable import with_password_from
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
@@ -121,6 +122,7 @@ def import_(
     name = "standard input" if source == "-" else source if server is None else server.address
     console = ImportConsole(is_live=server is not None)
     omissions = Omissions(console, are_allowed=skip_unsupported)
+    servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
     target = Target(servers, access)
     live = None

@@ -13,6 +13,7 @@ from functools import partial
 from typing import NamedTuple
 
 from quorate.node.auth.failed_logins import origin_of
+from quorate.protocol.addresses import parse_address
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes
 from quorate.server.ports.listening import Listeners, listen
@@ -30,11 +31,13 @@ async def serving_http(
     handler: RequestHandler,
     tls: NodeTls | None,
     *,
+    host: str = "localhost",
     timeout_s: float = CLIENT_TIMEOUT_S,
 ) -> AsyncIterator[Listeners]:
     """Serves HTTP on these addresses, if there are any, until the context is left.
 
     With TLS, each address accepts both HTTPS and plain HTTP; the handler decides what each may do.
+    The log names `host` in place of 0.0.0.0 and [::], which a browser cannot open.
 
     Raises:
         CannotListenError: an address cannot be used.
@@ -59,9 +62,14 @@ async def serving_http(
             stack.callback(handshakes.close)
             stack.callback(listeners.close)
             await listeners.accept(handshakes.new_protocol)
-        for address in listeners.addresses:
+        for address in dict.fromkeys(_for_browsers(each, host) for each in listeners.addresses):
             log.info("the page is at %s://%s", "http" if tls is None else "https", address)
         yield listeners
+
+
+def _for_browsers(bound: str, host: str) -> str:
+    address = parse_address(bound)
+    return f"{host}:{address.port}" if address.is_wildcard else bound
 
 
 class _OpenConnection(NamedTuple):

@@ -283,6 +283,17 @@ class LocalCluster:
                 f"{self.directory}"
             ) from error
 
+    async def is_ready(self, node: NodeId) -> bool:
+        """Whether a node's health check says that it serves. That needs HTTP, but no login."""
+        with contextlib.suppress(OSError):  # which includes the timeout
+            async with asyncio.timeout(_STATUS_TIMEOUT_S):
+                host, port = parse_address(self.http_addresses[node])
+                reader, writer = await asyncio.open_connection(host, port)
+                with contextlib.closing(writer):
+                    writer.write(f"GET /readyz HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n".encode())
+                    return (await reader.readline()).startswith(b"HTTP/1.1 200 ")
+        return False
+
     async def _read(self) -> None:
         access = self.access
         async with AsyncClerk(self.servers, password=access.password, tls=access.tls) as clerk:

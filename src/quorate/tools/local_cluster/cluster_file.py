@@ -5,6 +5,9 @@ It has the founding members. The module `members` finds the current ones in the 
 DIR/cluster.json    this file
 DIR/node-N/data     the data directory of node N
 DIR/node-N/log      the log output of node N
+
+Data that `quorate up` has not made, such as a restored directory, has no such file. If DIR itself
+is a node's data directory, the logs are in DIR/up.
 """
 
 import contextlib
@@ -20,12 +23,32 @@ import msgspec
 
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import MAX_NODE_ID, NodeId
+from quorate.runtime.files.ignored_directory import make_ignored_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.files.text_files import TextError, read_text
 from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
 FILE_NAME = "cluster.json"
 _POLL_S = 0.05
+
+
+def own_directory(directory: Path) -> Path:
+    """Returns the directory that `quorate up` locks and writes to: never one that a node locks."""
+    is_of_node = os.path.lexists(directory / IDENTITY_NAME)
+    return directory / "up" if is_of_node and not (directory / FILE_NAME).exists() else directory
+
+
+def make_directory(directory: Path) -> None:
+    """Makes a directory of `quorate up`, if there is none.
+
+    Raises:
+        LocalClusterError: it cannot be made.
+    """
+    try:
+        make_ignored_directory(directory)
+    except OSError as error:
+        raise LocalClusterError(f"cannot make {directory}: {explained(error)}") from error
 
 
 def node_directory(directory: Path, node: NodeId) -> Path:
@@ -66,7 +89,8 @@ def locked(directory: Path, *, wait_s: float) -> Iterator[None]:
                 if time.monotonic() >= deadline:
                     raise LocalClusterError(
                         f"the cluster in {directory} runs already, by `quorate up` in another "
-                        "terminal: use it, or stop it there first"
+                        "terminal: use it, or stop it there first. To start its dead nodes again, "
+                        "add --restart-dead"
                     ) from None
                 time.sleep(_POLL_S)
             except OSError as error:

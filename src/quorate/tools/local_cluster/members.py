@@ -5,6 +5,7 @@ would win an election decides. A data directory belongs to a member if it has th
 whatever the directory's name is.
 """
 
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -16,7 +17,13 @@ from quorate.storage.errors import DirectoryInUseError, StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.storage.identity import Identity, decode_identity
 from quorate.storage.known_members import KnownMembers, known_members
-from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalMember, data_dir_of
+from quorate.tools.local_cluster.cluster_file import (
+    ClusterFile,
+    LocalClusterError,
+    LocalMember,
+    data_dir_of,
+    own_directory,
+)
 
 _POLL_S = 0.05
 
@@ -88,15 +95,58 @@ def find_nodes(directory: Path, file: ClusterFile, *, wait_s: float) -> LocalNod
         return LocalNodes(
             tuple(LocalNode(member, data_dir_of(directory, member.id)) for member in file.members)
         )
-    deadline = time.monotonic() + wait_s
-    found = [_inspect(path.parent, deadline) for path in _identity_files(directory)]
+    found = _data_dirs(directory, wait_s)
     # `quorate recover` makes a new cluster of this one, with another id.
     clusters = {file.cluster_id}
     clusters |= {d.identity.cluster_id for d in found if d.identity and d.identity.foundation}
     ours = [d for d in found if d.identity is None or d.identity.cluster_id in clusters]
+    return _current_nodes(directory, ours, [Member(m.id, m.peer, m.client) for m in file.members])
+
+
+def adopt_nodes(directory: Path, *, wait_s: float) -> tuple[ClusterFile, LocalNodes] | None:
+    """Finds a cluster that has no `cluster.json`, such as a restored one. Writes nothing.
+
+    Returns:
+        What such a file would say, and the nodes; None if the directory holds no node's data.
+
+    Raises:
+        LocalClusterError: the data is not that of one cluster whose nodes can be started.
+    """
+    found = _data_dirs(directory, wait_s)
+    if not found:
+        return None
+    identities = {d.path: d.identity for d in found if d.identity is not None}
+    clusters = {identity.cluster_id: path for path, identity in identities.items()}
+    if len(clusters) > 1:
+        listed = ", ".join(f"{name} in {path}" for name, path in clusters.items())
+        raise LocalClusterError(
+            f"{directory} holds the data of several clusters ({listed}): give the directory of "
+            "one as --dir, or an empty one for a new cluster"
+        )
+    first = shlex.quote(str(found[0].path))
+    if identities and all(identity.is_outdated for identity in identities.values()):
+        raise LocalClusterError(
+            f"{first} holds a backup or outdated data, on which no node may run: make a data "
+            f"directory of it with `quorate restore {first}`, and give that as --dir"
+        )
+    founders = max((identity.members for identity in identities.values()), key=len, default=())
+    nodes = _current_nodes(own_directory(directory), found, founders)
+    members = tuple(node.member for node in nodes.members)
+    if not any(node.data_dir for node in nodes.members) or not all(m.client for m in members):
+        raise LocalClusterError(
+            f"{first} holds the data of a node that is running, damaged, embedded in a program or "
+            f"not a member: check it with `quorate verify {first}`, or choose another --dir"
+        )
+    (cluster_id,) = clusters
+    return ClusterFile(cluster_id=cluster_id, members=members, initialized=True), nodes
+
+
+def _current_nodes(
+    directory: Path, ours: Sequence[_DataDir], members: Sequence[Member]
+) -> LocalNodes:
+    """Matches members and directories; the given members count only if no log can be read."""
     known = [d.known for d in ours if d.known is not None and d.known.configuration.members]
     newest = max(known, key=lambda known: (known.last_term, known.last_index), default=None)
-    members = [Member(m.id, m.peer, m.client) for m in file.members]
     removed: tuple[str, ...] = ()
     if newest is not None:
         members = sorted(newest.configuration.members, key=lambda member: member.id)
@@ -111,9 +161,15 @@ def find_nodes(directory: Path, file: ClusterFile, *, wait_s: float) -> LocalNod
     )
 
 
-def _identity_files(directory: Path) -> list[Path]:
-    """Returns the identity files in and right below the nodes' directories."""
-    return sorted([*directory.glob(f"*/{IDENTITY_NAME}"), *directory.glob(f"*/*/{IDENTITY_NAME}")])
+def _data_dirs(directory: Path, wait_s: float) -> list[_DataDir]:
+    """Inspects the data directories: the directory itself, and those up to two levels below."""
+    own = own_directory(directory)
+    files = [*own.glob(f"*/{IDENTITY_NAME}"), *own.glob(f"*/*/{IDENTITY_NAME}")]
+    paths = [file.parent for file in sorted(files)]
+    if own != directory:
+        paths.insert(0, directory)
+    deadline = time.monotonic() + wait_s
+    return [_inspect(path, deadline) for path in paths]
 
 
 def _inspect(path: Path, deadline: float) -> _DataDir:

@@ -1,11 +1,17 @@
 """While a cluster runs, `quorate up` reports its changes and stops nodes that were removed."""
 
 import asyncio
+from pathlib import Path
 
 import click
 
 from quorate.admin.survey import ask_each, statuses_in
+from quorate.cli.common.terminal import is_interactive, take_enter
+from quorate.cli.up.advice import first_steps, restart_command
+from quorate.cli.up.dead_nodes import DeadNodes
+from quorate.cli.up.restart_requests import accepting_requests
 from quorate.client.connection.ask import AccessRefusedError, leader_among
+from quorate.client.connection.environment import PASSWORD_VARIABLE
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.tools.local_cluster.cluster import LocalCluster
@@ -17,18 +23,33 @@ _MAX_LEADERLESS_POLLS = 15
 """After this many polls without a leader, about 3 s, `up` reports that there is none."""
 
 
-async def watch(cluster: LocalCluster, stop: asyncio.Event) -> None:
-    """Reports changes until `stop` is set.
+async def watch(cluster: LocalCluster, directory: Path, stop: asyncio.Event) -> None:
+    """Reports changes, and starts dead nodes again on request, until `stop` is set.
+
+    Args:
+        cluster: the cluster, with its nodes started.
+        directory: its `--dir`.
+        stop: ends the call.
 
     Raises:
         LocalClusterError: all nodes have ended.
     """
-    reporter = _Reporter(cluster)
+    by_command = f"run `{restart_command(directory)}`"
+    dead = DeadNodes(cluster, f"press Enter or {by_command}" if is_interactive() else by_command)
+    async with accepting_requests(cluster.directory, dead.restart_and_wait):
+        await _poll(cluster, dead, _Reporter(cluster, directory, dead), stop)
+
+
+async def _poll(
+    cluster: LocalCluster, dead: DeadNodes, reporter: "_Reporter", stop: asyncio.Event
+) -> None:
     # If this task fails, all nodes have ended or ask for a login. The loop below notices both.
     serving = asyncio.create_task(cluster.wait_until_serving(float("inf")))
     try:
         while not stop.is_set():
-            reporter.report_exits()
+            dead.report_exits()
+            if take_enter():
+                dead.restart()
             if not cluster.running:
                 raise LocalClusterError("all nodes have ended")
             if serving.done():
@@ -50,20 +71,16 @@ def _is_different_member(member: MemberStatus, known: MemberStatus | None) -> bo
 class _Reporter:
     """Reports new leaders and members, and stops nodes that were removed from the cluster."""
 
-    def __init__(self, cluster: LocalCluster) -> None:
+    def __init__(self, cluster: LocalCluster, directory: Path, dead: DeadNodes) -> None:
         self._cluster = cluster
+        self._directory = directory
+        self._dead = dead
         self._servers = cluster.servers
         self._members: dict[int, MemberStatus] = {}
         self._leader: tuple[int, int] | None = None
         self._polls_without = 0
         self._is_refused = False
-        self._removed: set[int] = set()
-
-    def report_exits(self) -> None:
-        for node, reason in self._cluster.take_exits():
-            click.echo(
-                f"node {node}: " + ("stopped" if node in self._removed else f"died, {reason}")
-            )
+        self._is_ready = False
 
     async def report_changes(self) -> None:
         """Asks the members for their status, and reports what has changed since the last call."""
@@ -76,6 +93,7 @@ class _Reporter:
                     f"see `quorate status --servers {','.join(self._servers)}`"
                 )
             self._is_refused = True
+            await self._report_ready_without_login()
             return
         self._is_refused = False
         statuses = [status for status in statuses_in(answers) if status is not None]
@@ -95,10 +113,21 @@ class _Reporter:
                 f"--servers {','.join(self._servers)}`"
             )
 
+    async def _report_ready_without_login(self) -> None:
+        if self._is_ready:
+            return
+        if any(await asyncio.gather(*map(self._cluster.is_ready, self._cluster.running))):
+            self._report_ready(f"log in with {PASSWORD_VARIABLE} or --password-file")
+
+    def _report_ready(self, remark: str) -> None:
+        self._is_ready = True
+        click.echo(f"ready: {remark}; clients: {','.join(self._servers)}")
+        click.echo(first_steps(self._directory, self._servers))
+
     def _report_leader(self, leader: NodeStatus) -> None:
         self._polls_without = 0
-        if self._leader is None:
-            click.echo(f"ready: node {leader.id} leads; clients: {','.join(self._servers)}")
+        if not self._is_ready:
+            self._report_ready(f"node {leader.id} leads")
         elif self._leader != (leader.id, leader.term):
             click.echo(f"new leader: node {leader.id} leads term {leader.term}")
         self._leader = (leader.id, leader.term)
@@ -109,7 +138,7 @@ class _Reporter:
         members = {member.id: member for member in leader.members}
         for node, before in self._members.items():
             if _is_different_member(before, members.get(node)):
-                self._report_removal(NodeId(node))
+                self._dead.retire(NodeId(node))
         for node, member in members.items():
             if self._members and _is_different_member(member, self._members.get(node)):
                 click.echo(f"node {node}: joined the cluster, clients {member.client_address}")
@@ -117,11 +146,3 @@ class _Reporter:
         self._servers = [
             member.client_address for _, member in sorted(members.items()) if member.client_address
         ]
-
-    def _report_removal(self, node: NodeId) -> None:
-        if node in self._cluster.running and node not in self._removed:
-            click.echo(f"node {node}: removed from the cluster, stopping it")
-            self._removed.add(node)
-            self._cluster.begin_stop(node)
-        else:
-            click.echo(f"node {node}: removed from the cluster")

@@ -1,0 +1,120 @@
+"""The commands of `quorate`, grouped by reader.
+
+Each summary is the first line of the command's own help. It is repeated here so that `quorate
+--help` imports no command; a test keeps the two equal.
+"""
+
+from typing import NamedTuple
+
+
+class ListedCommand(NamedTuple):
+    """A command's module, and its line in `quorate --help`."""
+
+    module: str
+    summary: str
+
+
+GROUPS = {
+    "Run a cluster": {
+        "up": ListedCommand(
+            "quorate.cli.up.command", "Runs a cluster on this machine until Ctrl-C or SIGTERM."
+        ),
+        "serve": ListedCommand(
+            "quorate.cli.serve.command", "Runs one node until SIGTERM or Ctrl-C."
+        ),
+        "status": ListedCommand("quorate.cli.cluster.status", "Shows the state of each node."),
+        "explain": ListedCommand(
+            "quorate.cli.cluster.explain", "Says what is wrong with the cluster and what to do."
+        ),
+    },
+    "Use the data": {
+        "shell": ListedCommand(
+            "quorate.cli.shell.command", "Opens a prompt for commands such as GET greeting."
+        ),
+        "get": ListedCommand("quorate.cli.operations", "Prints the value of KEY."),
+        "put": ListedCommand("quorate.cli.operations", "Sets KEY to VALUE."),
+        "append": ListedCommand("quorate.cli.operations", "Appends VALUE to the value of KEY."),
+        "incr": ListedCommand(
+            "quorate.cli.operations", "Adds BY to the integer in KEY, and prints the sum."
+        ),
+        "delete": ListedCommand(
+            "quorate.cli.operations", "Deletes KEY, and prints 1 if it existed, 0 if not."
+        ),
+        "ttl": ListedCommand(
+            "quorate.cli.operations", "Prints in how many seconds KEY expires, or `never`."
+        ),
+        "scan": ListedCommand(
+            "quorate.cli.operations", "Prints all keys that begin with PREFIX, one on each line."
+        ),
+    },
+    "Move and save data": {
+        "import": ListedCommand(
+            "quorate.cli.transfer.importing",
+            "Copies the data of a Redis, a Valkey or a file into a cluster.",
+        ),
+        "export": ListedCommand(
+            "quorate.cli.transfer.export",
+            "Writes one consistent state as JSON Lines, to FILE or standard output.",
+        ),
+        "backup": ListedCommand(
+            "quorate.cli.backups.backup", "Saves one consistent state of the cluster in FILE."
+        ),
+        "verify": ListedCommand(
+            "quorate.cli.backups.verify",
+            "Checks a whole backup, archive or data directory, and reports what it holds.",
+        ),
+        "restore": ListedCommand(
+            "quorate.cli.backups.restore",
+            "Makes a new cluster from a backup, an archive or a data directory.",
+        ),
+        "recover": ListedCommand(
+            "quorate.cli.backups.recover", "Makes a new cluster from one survivor's data."
+        ),
+    },
+    "Operate a cluster": {
+        "member": ListedCommand(
+            "quorate.cli.cluster.member", "Shows and changes the members of a cluster."
+        ),
+        "cert": ListedCommand("quorate.cli.cluster.cert", "Makes certificates for TLS."),
+        "upgrade": ListedCommand(
+            "quorate.cli.cluster.upgrade",
+            "Checks an upgrade of the cluster to the release of this program.",
+        ),
+        "snapshot": ListedCommand(
+            "quorate.cli.cluster.snapshot",
+            "Has each given node take a snapshot, one after the other.",
+        ),
+        "compare": ListedCommand(
+            "quorate.cli.cluster.compare", "Compares the contents of all members, while they serve."
+        ),
+        "date": ListedCommand(
+            "quorate.cli.cluster.date", "Compares the cluster's date with the clocks of its nodes."
+        ),
+        "acknowledge": ListedCommand(
+            "quorate.cli.cluster.acknowledge",
+            "Accepts a finding about the archive, and clears it on all nodes.",
+        ),
+        "bench": ListedCommand(
+            "quorate.cli.bench.command", "Measures the speed of a cluster, or of a disk."
+        ),
+    },
+    "Test Quorate itself": {
+        "demo": ListedCommand(
+            "quorate.testing.demo.command",
+            "Kills real servers while clients write, then checks every write. Takes half a minute.",
+        ),
+        "torture": ListedCommand(
+            "quorate.testing.torture.command",
+            "Injects faults into real servers, and checks the answers that their clients got.",
+        ),
+        "swarm": ListedCommand(
+            "quorate.testing.swarm.command",
+            "Runs whole clusters of production code in a simulator, each drawn from one seed.",
+        ),
+        "lab": ListedCommand("quorate.testing.lab.command", "Runs the tests of MIT's Raft course."),
+        "check": ListedCommand(
+            "quorate.testing.checker.command", "Decides whether a recorded history is linearizable."
+        ),
+    },
+}
+COMMANDS = {name: command for group in GROUPS.values() for name, command in group.items()}

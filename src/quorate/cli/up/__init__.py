@@ -1,0 +1,1 @@
+"""`quorate up`: a cluster on this machine, in the foreground."""

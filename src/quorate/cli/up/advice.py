@@ -1,0 +1,58 @@
+"""The commands that `quorate up`, `status` and `explain` suggest for a local cluster."""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from quorate.cli.common.default_servers import is_local
+from quorate.client.connection.environment import SERVERS_VARIABLE
+from quorate.node.findings.cluster import is_connection_refused
+from quorate.protocol.addresses import DEFAULT_SERVERS, parse_address
+from quorate.protocol.status import MemberStatus
+
+DEFAULT_DIRECTORY = Path("quorate-data")
+_LEAST_NODES_FOR_FAILOVER = 3
+
+
+def restart_command(directory: Path) -> str:
+    """Returns the command that starts the dead nodes of the cluster in a directory again."""
+    option = [] if directory == DEFAULT_DIRECTORY else ["--dir", str(directory.absolute())]
+    return shlex.join(["quorate", "up", "--restart-dead", *option])
+
+
+def advice_on_dead_nodes(members: Sequence[MemberStatus], errors: Mapping[str, str]) -> list[str]:
+    """Returns a line on how to start local members that do not run; none if there are none.
+
+    Args:
+        members: the members of a cluster.
+        errors: why this machine cannot reach a node, by its client address.
+    """
+    dead = [m for m in members if is_connection_refused(errors.get(m.client_address, ""))]
+    if not dead or not all(map(is_local, members)):
+        return []
+    line = (
+        f"if `quorate up` runs this cluster, start node {', '.join(str(m.id) for m in dead)} again "
+        f"with Enter in its terminal, or with `{restart_command(DEFAULT_DIRECTORY)}`"
+    )
+    return [line]
+
+
+def first_steps(directory: Path, servers: Sequence[str]) -> str:
+    """Returns what a new user can type once the cluster serves."""
+    host, port = parse_address(servers[0])
+    steps = {
+        "quorate put greeting hello": "write a key",
+        "quorate shell": f"or any Redis client, at {host} port {port}",
+        "quorate status": "see which node leads",
+    }
+    if len(servers) >= _LEAST_NODES_FOR_FAILOVER:
+        steps["kill -9 $(quorate status --leader-pid)"] = "another node takes over"
+        steps[restart_command(directory)] = "bring it back"
+    width = max(len(command) for command in steps if "--dir" not in command)
+    lines = [f"{command:{width}}  # {purpose}" for command, purpose in steps.items()]
+    if servers[0] != DEFAULT_SERVERS[0]:
+        lines.insert(0, f"export {SERVERS_VARIABLE}={shlex.quote(','.join(servers))}")
+    commands = "".join(f"  {line}\n" for line in lines)
+    return (
+        f"\nTry it in a second terminal:\n{commands}Ctrl-C stops the cluster, and keeps its data.\n"
+    )
