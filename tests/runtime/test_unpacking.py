@@ -1,16 +1,11 @@
 """Files are recognised by their content, and unpacked."""
 
-import bz2
 import gzip
 import io
-import lzma
 import random
-import shutil
-import subprocess
-import tarfile
-import zipfile
 
 import pytest
+from tests.support.packing import COMPRESSORS, tar_of, zip_of
 
 from quorate.runtime.files.kinds import FileKind, kind_of
 from quorate.runtime.files.unpacking import UnpackError, describe_file, members_of, unpacked
@@ -22,42 +17,6 @@ RDB = b"REDIS0011" + random.Random(1).randbytes(300_000)
 class Pipe(io.BytesIO):
     def seekable(self):
         return False
-
-
-def by_program(name):
-    def compress(data):
-        if shutil.which(name) is None:
-            pytest.skip(f"{name} is not installed")
-        return subprocess.run([name, "-c"], input=data, capture_output=True, check=True).stdout
-
-    return compress
-
-
-COMPRESSORS = {
-    FileKind.GZIP: gzip.compress,
-    FileKind.BZIP2: bz2.compress,
-    FileKind.XZ: lambda data: lzma.compress(data, preset=0),
-    FileKind.ZSTD: by_program("zstd"),
-    FileKind.LZ4: by_program("lz4"),
-}
-
-
-def tar_of(files):
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w") as tar:
-        for name, data in files.items():
-            header = tarfile.TarInfo(name)
-            header.size = len(data)
-            tar.addfile(header, io.BytesIO(data))
-    return packed.getvalue()
-
-
-def zip_of(files):
-    packed = io.BytesIO()
-    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
-        for name, data in files.items():
-            archive.writestr(name, data)
-    return packed.getvalue()
 
 
 def files_in(file):
@@ -88,6 +47,8 @@ HEADS = [
     (b"version https://git-lfs.github.com/spec/v1\n", FileKind.LFS_POINTER),
     ("id = 1".encode("utf-16"), FileKind.WIDE_TEXT),
     ("[café]\n".encode("latin-1"), FileKind.TEXT),
+    ("#é".encode("utf-16"), FileKind.WIDE_TEXT),
+    (b"# cache\nbind ::1\nport 6379\n", FileKind.REDIS_CONFIG),
     (b"REDIS_URL=redis://cache\n", FileKind.TEXT),
     (b"\x7fELF\x02\x01", FileKind.BINARY),
 ]

@@ -51,7 +51,10 @@ _KINDS = "slehzgpq"
 
 
 class RandomWrites:
-    def __init__(self, client, seed, without=()):
+    """With a `prefix` for its keys, such as a hash tag, it spares the keys of other writers."""
+
+    def __init__(self, client, seed, without=(), prefix=""):
+        self._prefix = prefix
         self._common = [w for w in _COMMON if not any(text in " ".join(w) for text in without)]
         self._client = client
         self._rng = random.Random(seed)
@@ -62,7 +65,7 @@ class RandomWrites:
         for _ in range(count // 25):
             commands = [self._command(self._common) for _ in range(25)]
             commands[5:10] = [["MULTI"], *commands[5:10], ["EXEC"]]
-            if rng.random() < 0.05:
+            if rng.random() < 0.05 and not self._prefix:
                 commands.append(self._command(_RARE))
             if (payload := self._client.call("DUMP", self._word("$k"))) is not None:
                 commands.append(["RESTORE", self._word("$k"), self._word("$t"), payload, "REPLACE"])
@@ -96,4 +99,4 @@ class RandomWrites:
                 return _SCRIPT
         if word.startswith("$i-"):
             return f"{rng.randrange(1, 9)}{word[2:]}"
-        return f"{word[1]}{rng.randrange(8)}" if word.startswith("$") else word
+        return f"{self._prefix}{word[1]}{rng.randrange(8)}" if word.startswith("$") else word

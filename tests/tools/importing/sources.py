@@ -30,7 +30,7 @@ PROGRAMS = {
 }
 _SHORTER_WAITS = """
 from quorate.cli.main import main
-from quorate.tools.importing import switch
+from quorate.tools.importing.following import switch
 switch.QUIET_S = switch.MIN_REFRESH_INTERVAL_S = 0.1
 main()
 """
@@ -48,18 +48,18 @@ class Client(Connection):
         assert not isinstance(reply, ErrorReply), reply
         return reply
 
-    def contents(self, *, is_exact=False):
+    def contents(self, *, is_exact=False, databases=range(16)):
         """Returns all keys, read by code that the import does not use.
 
         Unless `is_exact`, a stream has only what Redis replicates.
         """
-        probe = self.call("HPEXPIRETIME", "missing", "FIELDS", 1, "field")
+        has_deadlines = "unknown command" not in str(self.call("HPEXPIRETIME"))
 
         # A source still lists a hash whose fields have all expired, until it frees them.
         def execute(*words):
             return [] if words[-2:] == ("FIELDS", 0) else self.must(*words)
 
-        keys = keys_of_server(execute, range(16), has_field_deadlines=probe == [-2])
+        keys = keys_of_server(execute, databases, has_field_deadlines=has_deadlines)
         for name, key in keys.items():
             if key.type == "stream" and not is_exact:
                 keys[name] = key._replace(value=replicated_part(key.value))
@@ -80,6 +80,9 @@ class SourceServer(Client):
         self.port = port
         self.url = f"redis://127.0.0.1:{port}"
         self.directory = directory
+
+    def another(self):
+        return Client(("127.0.0.1", self.port))
 
     def save(self):
         self.must("SAVE")

@@ -8,6 +8,7 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import eventually
+from tests.support.packing import tar_of
 from tests.support.running import error_of
 from tests.tools.importing.random_writes import RandomWrites
 from tests.tools.importing.sources import Import
@@ -144,9 +145,12 @@ def test_interrupted_import_says_how_to_begin_again(target):
         (gzip.compress(lines({"key": "k", "value": ""}))[:-3], "cut off"),
         (b"*2\r\n$6\r\nSELECT\r\n", "append-only"),
         (b"REDIS0009\xff" + bytes(8) + b"*1\r\n$4\r\nPING\r\n", "append-only"),
-        (bytes(257) + b"ustar" + bytes(300), "quorate restore"),
+        (tar_of({f"{7:016}-{1:08}.snapshot": b""}), "quorate restore"),
+        (gzip.compress(b"Salted__12345678"), "encrypted with OpenSSL, compressed with gzip"),
+        (b"<html><h1>403 Forbidden", "an HTML page"),
+        (b"\1\2\3", "give an RDB file"),
     ],
-    ids=["empty", "gzip", "aof", "preamble", "tar"],
+    ids=["empty", "gzip", "aof", "preamble", "backup", "encrypted", "page", "binary"],
 )
 def test_other_files_are_named(target, data, text):
     assert text in error_of(run(target, "-", stdin=data))

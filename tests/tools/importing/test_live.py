@@ -1,6 +1,5 @@
 """`quorate import` from a running server, into a real node."""
 
-import contextlib
 import signal
 import subprocess
 import sys
@@ -343,21 +342,9 @@ def test_source_with_tls_and_a_user_with_the_documented_rights(target, tmp_path)
         assert target.contents() == source.contents()
 
 
-def test_quorate_and_a_cluster_of_shards_are_no_sources(target):
+def test_quorate_is_no_source(target):
     with Import(target.servers[0], target.servers) as running:
         assert "is a node of Quorate" in running.error()
-    with contextlib.ExitStack() as stack:
-        buses = free_ports(2)
-        one, other = (
-            stack.enter_context(running_source("--cluster-enabled", "yes", "--cluster-port", bus))
-            for bus in buses
-        )
-        one.must("CLUSTER", "ADDSLOTSRANGE", 0, 16_382)
-        other.must("CLUSTER", "ADDSLOTS", 16_383)
-        one.must("CLUSTER", "MEET", "127.0.0.1", other.port, buses[1])
-        eventually(lambda: b"cluster_size:2" in one.must("CLUSTER", "INFO"), "the shards meet")
-        with Import(one.url, target.servers) as running:
-            assert "one of 2 shards" in running.error()
 
 
 def test_failover_ends_the_import(source, target):

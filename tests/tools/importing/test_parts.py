@@ -11,8 +11,8 @@ from tests.support.eventually import HANG_S
 from quorate.cli.transfer.import_source import Server, parse_source
 from quorate.client.connection.access import ANONYMOUS
 from quorate.tools.importing.connection import ImportConnection
+from quorate.tools.importing.following.spool import SEGMENT_BYTES, ChangeSpool
 from quorate.tools.importing.reports import ImportFailedError
-from quorate.tools.importing.spool import SEGMENT_BYTES, ChangeSpool
 from quorate.transfer.records import SourceError
 from quorate.transfer.replication import ChangeParser
 from quorate.transfer.translation import keys_of, translate

@@ -7,8 +7,6 @@ import pytest
 from tests.support.eventually import eventually
 from tests.tools.importing.sources import KINDS, Client, Import, running_source
 
-from quorate.runtime.net.local_ports import free_ports
-
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 NO_PINGS = ("--repl-ping-replica-period", 3600, "--repl-timeout", 7200)
@@ -116,27 +114,3 @@ def test_zeros_of_a_failed_bitfield_arrive(target, kind):
         running.switch()
         assert target.must("STRLEN", "new") == 13
         assert target.contents() == source.contents()
-
-
-@pytest.mark.soak
-def test_shard_that_is_not_the_whole(target):
-    one_bus, other_bus = free_ports(2)
-    with (
-        running_source("--cluster-enabled", "yes", "--cluster-port", one_bus) as one,
-        running_source("--cluster-enabled", "yes", "--cluster-port", other_bus) as other,
-    ):
-        one.must("CLUSTER", "ADDSLOTSRANGE", 0, 16_383)
-        one.must("CLUSTER", "MEET", "127.0.0.1", other.port, other_bus)
-        eventually(lambda: "MOVED" in str(other.call("GET", "k")), "the nodes meet")
-        eventually(lambda: one.call("SET", "k", 1) == b"OK", "the shard serves")
-        with Import(other.url, target.servers) as running:
-            assert "without slots" in running.error()
-        with Import(one.url, target.servers) as running:
-            running.await_caught_up()
-            for node in (other, one):
-                node.must("CLUSTER", "SETSLOT", 5, "NODE", other.must("CLUSTER", "MYID"))
-            running.press_enter()
-            assert "one of 2 shards" in running.error()
-        one.must("CLUSTER", "SAVECONFIG")
-        with Import(one.save(), target.servers, "--replace") as running:
-            running.lines.wait_for("one shard of a Redis Cluster")

@@ -93,12 +93,13 @@ def export(
     """
     _check_source(file, source, point)
     has_summary = not is_stream(file)
+    beside = None if is_stream(file) else file
     counts: Counter[str] = Counter()
     with (
         interrupted_by_signals(),
         open_output(file, may_replace=force) as write,
         (
-            records_of_cluster(servers, access, timeout_s=timeout)
+            records_of_cluster(servers, access, beside=beside, timeout_s=timeout)
             if source is None
             else records_of_source(source, point)
         ) as records,

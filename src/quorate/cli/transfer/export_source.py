@@ -1,4 +1,4 @@
-"""Where the records of `quorate export` come from. Everything here raises `CommandFailure`."""
+"""Where the records of `quorate export` come from. Errors are a `CommandFailure` or `OSError`."""
 
 import contextlib
 import tempfile
@@ -17,6 +17,8 @@ from quorate.cli.backups.sources import (
     warn_of_future_date,
 )
 from quorate.client.connection.access import Access
+from quorate.runtime.files.system_errors import cause_of
+from quorate.runtime.files.temporary import temporary_folder
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.records import Record, SourceError
 from quorate.transfer.snapshot import records_of
@@ -24,14 +26,32 @@ from quorate.transfer.snapshot import records_of
 
 @contextlib.contextmanager
 def records_of_cluster(
-    servers: Sequence[str], access: Access, *, timeout_s: float
+    servers: Sequence[str], access: Access, *, beside: Path | None, timeout_s: float
 ) -> Iterator[Iterator[Record]]:
-    """Takes a backup into a private file, and yields its records."""
+    """Takes a backup into a private file, and yields its records.
+
+    Args:
+        servers: client addresses of nodes.
+        access: TLS and the login.
+        beside: the file of the export, beside which the backup waits; None for the temporary
+            folder.
+        timeout_s: how long to wait without progress.
+    """
+    directory = temporary_folder() if beside is None else beside.resolve().parent
     with contextlib.ExitStack() as stack:
         # The file loses its name once it is open, so that not even a kill leaves it behind.
-        with tempfile.TemporaryDirectory(prefix="quorate-export-") as folder:
+        with tempfile.TemporaryDirectory(prefix=".quorate-export-", dir=directory) as folder:
             path = Path(folder) / "backup.tar"
-            download_backup(servers, access, path, timeout_s=timeout_s)
+            try:
+                download_backup(servers, access, path, timeout_s=timeout_s)
+            except CommandFailure as failure:
+                if not isinstance(cause := failure.__cause__, OSError):
+                    raise
+                remedy = "give a FILE on another disk" if beside else "set TMPDIR, or give a FILE"
+                raise CommandFailure(
+                    f"cannot write a temporary copy of the data in {directory}: {cause_of(cause)}. "
+                    f"Make room there, or {remedy}"
+                ) from cause
             records = stack.enter_context(records_of_source(str(path), None))
         yield records
 

@@ -4,7 +4,6 @@ import contextlib
 import os
 import stat
 import sys
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -23,9 +22,12 @@ from quorate.cli.transfer.import_console import ImportConsole
 from quorate.cli.transfer.import_source import Server, parse_source
 from quorate.client.connection.access import Access, client_context, read_password
 from quorate.runtime.files.system_errors import cause_of
+from quorate.runtime.files.temporary import TemporaryFolderError, temporary_folder
 from quorate.tools.importing.clocks import check_date, warn_if_own_clock_differs
 from quorate.tools.importing.files import FileImport
-from quorate.tools.importing.live import LiveImport
+from quorate.tools.importing.following.live import LiveImport
+from quorate.tools.importing.following.shards import Shards
+from quorate.tools.importing.following.switch import SwitchPlan
 from quorate.tools.importing.reports import (
     ImportFailedError,
     Omissions,
@@ -33,7 +35,6 @@ from quorate.tools.importing.reports import (
     counted,
 )
 from quorate.tools.importing.source import Source
-from quorate.tools.importing.switch import SwitchPlan
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
 
@@ -88,14 +89,14 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option(
     "--spool-dir",
     type=Directory(),
-    help="Where the snapshot, changes and deadlines wait; by default the temporary folder.",
+    help="Where the snapshot, changes and unpacked files wait; by default the temporary folder.",
 )
 @click.option(
     "--spool-limit",
     type=Size(unbounded=sys.maxsize),
     default="16GiB",
     show_default=True,
-    help="The largest snapshot, and the most changes that may wait.",
+    help="The largest snapshot, the most changes that may wait, and the most that is unpacked.",
 )
 def import_(
     source: str,
@@ -110,8 +111,9 @@ def import_(
     """Copies the data of a Redis, a Valkey or a file into a cluster.
 
     SOURCE is redis://HOST:PORT, rediss://HOST:PORT, the data directory of a Redis, its append-only
-    files, an .rdb file, a file of `quorate export`, or - for standard input. A running source keeps
-    serving: its changes are followed until the switch.
+    files, an .rdb file, a file of `quorate export`, or - for standard input. Files may be
+    compressed, or in a tar or zip file. A running source keeps serving: its changes are followed
+    until the switch. Any node of a Redis Cluster stands for all its shards.
     """
     try:
         server = parse_source(source)
@@ -131,23 +133,30 @@ def import_(
         stack.callback(console.erase_progress)
         try:
             if server is None:
-                directory = of_server.pop("spool_dir")
+                directory, limit = of_server.pop("spool_dir"), of_server.pop("spool_limit")
                 _refuse_options(list(of_server))
                 _check_readable(source)
                 _check_cluster(target, console, replace=replace)
                 warn_if_own_clock_differs(target, console)
                 files = FileImport(
-                    target, omissions, console, directory, replaces=replace, is_single=single_file
+                    target,
+                    omissions,
+                    console,
+                    directory,
+                    limit,
+                    replaces=replace,
+                    is_single=single_file,
                 )
                 if source == "-":
                     files.of_stream(sys.stdin.buffer)
                 else:
                     files.of_path(Path(source))
             else:
-                redis = stack.enter_context(contextlib.closing(_source_of(server, of_server)))
-                redis.connect()
+                shards = Shards(_source_of(server, of_server))
+                stack.callback(shards.close)
+                shards.connect()
                 _check_cluster(target, console, replace=replace)
-                live = _live_import(redis, target, omissions, console, of_server, replace=replace)
+                live = _live_import(shards, target, omissions, console, of_server, replace=replace)
                 live.run()
                 console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
         except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
@@ -210,7 +219,7 @@ def _check_cluster(target: Target, console: ImportConsole, *, replace: bool) -> 
 
 
 def _live_import(
-    source: Source,
+    shards: Shards,
     target: Target,
     omissions: Omissions,
     console: ImportConsole,
@@ -223,12 +232,12 @@ def _live_import(
         options["switch"], options["pause_source"], options["compare"], console.how_to_ask
     )
     return LiveImport(
-        source,
+        shards,
         target,
         plan,
         omissions,
         console,
-        directory=options["spool_dir"] or Path(tempfile.gettempdir()),
+        directory=options["spool_dir"] or temporary_folder(),
         spool_limit=options["spool_limit"],
         replaces=replace,
     )
@@ -240,6 +249,8 @@ def _reason(error: BaseException, name: str) -> str:
             return "interrupted"
         case ClusterLostError():
             return with_advice(error).rstrip(".")
+        case TemporaryFolderError():
+            return f"{error}, or give --spool-dir"
         case SourceError():
             return f"cannot import {name}: {error}"
         case OSError():

@@ -44,6 +44,7 @@ class FileKind(enum.Enum):
     RDB = "an RDB file of Redis", _IMPORT
     AOF = "an append-only file of Redis", _IMPORT
     AOF_MANIFEST = "the manifest of Redis's append-only files", "`quorate import` reads its folder"
+    REDIS_CONFIG = "a configuration file of Redis", ""
     EXPORT = "a file of `quorate export`", _IMPORT
     BACKUP = "a backup of Quorate", "`quorate restore` and `quorate export` read it"
     SNAPSHOT = (
@@ -116,6 +117,8 @@ _TEXT_SIGNATURES = {
     FileKind.EXPORT: r'\{\s*"export"\s*:',
     FileKind.JSON_LINES: r"\{.*\}\s*\n\s*\{",
     FileKind.JSON: r'\{\s*["}]|\[\s*\{',
+    FileKind.REDIS_CONFIG: r"# (?:Redis|Valkey) configuration file example"
+    r"|(?:.*\n)*?(?:port \d+|appendonly (?:yes|no)|maxmemory \d+\w*)\r?\n",
 }
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x19\x1c-\x1f]")
 
@@ -129,9 +132,10 @@ def kind_of(head: bytes) -> FileKind:
             return kind
     encoding = encoding_of(head)
     text = head.decode(encoding, errors="replace")
-    # Nearly any bytes are valid UTF-16, so only ASCII lines count as such text.
     is_wide = not encoding.startswith("utf-8")
-    if _CONTROL_CHARACTER.search(text) or (is_wide and not text[:2].isascii()):
+    # Nearly any bytes are valid UTF-16, so text without a byte-order mark has to begin with ASCII.
+    is_unmarked = encoding in {"utf-16-le", "utf-16-be"}
+    if _CONTROL_CHARACTER.search(text) or (is_unmarked and not text[:2].isascii()):
         return FileKind.BINARY
     for kind, pattern in _TEXT_SIGNATURES.items():
         if re.match(pattern, text.lstrip()):

@@ -5,7 +5,7 @@ import tempfile
 from pathlib import Path
 
 
-class TemporaryFolderError(Exception):
+class TemporaryFolderError(OSError):
     """No temporary folder can be written; the message says what to do."""
 
 

@@ -133,11 +133,12 @@ def _damaged(name: str, reason: object) -> UnpackError:
 
 @contextlib.contextmanager
 def _reporting_damage(name: str, *errors: type[Exception]) -> Iterator[None]:
+    of_damage: tuple[type[Exception], ...] = (OSError, EOFError, zlib.error, *errors)
     try:
         yield
     except UnpackError:
         raise
-    except (OSError, EOFError, zlib.error, *errors) as error:
+    except of_damage as error:
         if isinstance(error, OSError) and error.errno is not None:  # gzip and bz2 set none
             raise
         raise _damaged(name, str(error) or "it ends too early") from None

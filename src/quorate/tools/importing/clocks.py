@@ -1,6 +1,7 @@
 """Compares the cluster's date and clocks with other clocks, because deadlines are Unix times."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.runtime.clock import wall_clock_ms
@@ -45,11 +46,17 @@ def warn_if_own_clock_differs(target: Target, console: Console) -> None:
         )
 
 
-def warn_if_clocks_differ(source: Source, target: Target, console: Console) -> None:
-    ahead_ms = _ahead_of_nodes_ms(target, lambda: source.position().time_ms)
+def warn_if_clocks_differ(sources: Iterable[Source], target: Target, console: Console) -> None:
+    """Warns of the source's server with the clock that differs most from those of the nodes."""
+    clocks = [partial(_time_ms_of, source) for source in sources]
+    ahead_ms = max((_ahead_of_nodes_ms(target, clock) for clock in clocks), key=abs)
     if abs(ahead_ms) > MAX_CLOCK_DIFFERENCE_MS:
         when = "later" if ahead_ms > 0 else "earlier"
         console.warn(
             f"the clocks of the source and the cluster differ by {abs(ahead_ms) / 1000:.1f} s. "
             f"Deadlines are dates, so keys expire that much {when}"
         )
+
+
+def _time_ms_of(source: Source) -> int:
+    return source.position().time_ms

@@ -74,7 +74,7 @@ class Comparison:
     """One pass over both sides.
 
     Args:
-        source: the Redis server.
+        source: the Redis server. The keys of other shards are left out.
         target: the cluster.
         is_left_out: returns whether a key is excluded from the comparison.
         console: shows progress.
@@ -111,7 +111,8 @@ class Comparison:
     def _pages(self, side: _Side, database: int) -> Iterator[list[bytes]]:
         for page in scan(side, database):
             self._console.show_progress(f"comparing: {counted(self.keys, 'key')}")
-            if names := [name for name in page if not self._is_left_out((database, name))]:
+            owned = filter(self._source.owns, ((database, name) for name in page))
+            if names := [key[1] for key in owned if not self._is_left_out(key)]:
                 yield names
 
     def _confirmed(self, database: int, names: list[bytes]) -> Iterator[tuple[Key, str]]:

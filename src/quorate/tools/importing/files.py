@@ -1,116 +1,123 @@
-"""Imports files: RDB or JSON Lines, with or without gzip, or the append-only files of a Redis."""
+"""Imports files: RDB, JSON Lines or the append-only files of a Redis, however they are packed."""
 
-import gzip
-import io
-import os
+import contextlib
+import dataclasses
 import time
-import zlib
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.temporary import temporary_folder
+from quorate.runtime.files.unpacking import CONTAINERS, Unpacked, UnpackError, unpacked
 from quorate.tools.importing import neighbours
-from quorate.tools.importing.aof.layout import PART_ADVICE, append_only_in, is_manifest, locate
+from quorate.tools.importing.aof.layout import (
+    PART_ADVICE,
+    QUORATE_ADVICE,
+    append_only_in,
+    compressed_one_by_one,
+    is_manifest,
+    locate,
+    plain_name,
+)
 from quorate.tools.importing.aof.whole import import_append_only
 from quorate.tools.importing.loader import RECORDS_PER_REPORT, Loader, check, load_code
-from quorate.tools.importing.reports import Console, Omissions, counted, named, what_was_imported
+from quorate.tools.importing.reports import (
+    Console,
+    Omissions,
+    RenamingConsole,
+    counted,
+    named,
+    what_was_imported,
+)
+from quorate.tools.importing.staging import StagingFolder, files_at
 from quorate.tools.importing.target import Target
 from quorate.transfer import json_lines, rdb
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, SourceError
 from quorate.transfer.translation import Key
 
-_HEAD_BYTES = 512
-_GZIP = b"\x1f\x8b"
 _IS_RDB = b"is-rdb"
 """Marks RDB data in the auxiliary fields, because old files have no such fields."""
-_TAR_MARK = slice(257, 262)
-_AOF_ADVICE = "give the path of the file or of its folder, without a pipe or gzip"
+_END_MARK_BYTES = 40
+"""`redis-cli --rdb -` leaves a mark of this length after the data."""
+_AOF_ADVICE = "give the path of the file or of its folder, or pipe a tar file of that folder"
 
 
 class _AppendOnlyError(SourceError):
-    """The data has commands, which can only be read from a plain file."""
-
-
-class _PeekedStream(io.RawIOBase):
-    """A stream that first returns the bytes that were read to detect its format."""
-
-    def __init__(self, head: bytes, rest: IO[bytes] | gzip.GzipFile) -> None:
-        self._head = io.BytesIO(head)
-        self._rest = rest
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - Python 3.11 has no type for it
-        data = self._head.read(len(buffer)) or self._rest.read(len(buffer))
-        buffer[: len(data)] = data
-        return len(data)
-
-
-def _with_head(stream: IO[bytes] | gzip.GzipFile) -> tuple[bytes, IO[bytes]]:
-    head = stream.read(_HEAD_BYTES)
-    return head, io.BufferedReader(_PeekedStream(head, stream))
+    """The data has commands, which are read only from a file with a name."""
 
 
 def records_in(
-    file: IO[bytes], auxiliary: dict[bytes, bytes], *, allows_base: bool
+    content: Unpacked, auxiliary: dict[bytes, bytes], *, allows_base: bool
 ) -> Iterator[Record]:
-    """Yields the records of a file, and detects its format from the content.
+    """Yields the records of a file.
 
     Args:
-        file: the file, which is read to its end.
+        content: the file, which is read to its end.
         auxiliary: receives the auxiliary fields of RDB data.
         allows_base: whether it may be the base file of an append-only Redis.
 
     Raises:
         SourceError: it is damaged, or of another kind.
+        UnpackError: its compression is damaged.
     """
-    try:
-        head, stream = _with_head(file)
-        if head.startswith(_GZIP):
-            head, stream = _with_head(gzip.GzipFile(fileobj=stream))
-        if head.startswith(rdb.SIGNATURES):
-            auxiliary[_IS_RDB] = b""
-            records = rdb.read_records(stream, auxiliary)
-            first = list(islice(records, 1))  # the auxiliary fields precede it
-            if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_base:
-                raise SourceError(
-                    "it is the base file of an append-only Redis, and lacks the writes since the "
-                    f"last rewrite: {PART_ADVICE}"
-                )
-            yield from chain(first, records)
-            _check_end(stream)
-        elif head[_TAR_MARK] == b"ustar" and b"\0" in head:
-            raise SourceError("it is a tar file: for a backup of Quorate, use `quorate restore`")
-        elif head.startswith((b"*", b"#TS:")):
-            raise _AppendOnlyError(f"it is an append-only file: {_AOF_ADVICE}")
-        else:
-            yield from json_lines.read_records(stream)
-    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-        raise SourceError(f"its gzip data is damaged or cut off ({error}): copy it again") from None
+    kind, stream = content.kind, content.stream
+    if kind is FileKind.RDB:
+        auxiliary[_IS_RDB] = b""
+        records = rdb.read_records(stream, auxiliary)
+        first = list(islice(records, 1))  # the auxiliary fields precede it
+        if auxiliary.get(b"aof-base", b"0") != b"0" and not allows_base:
+            raise SourceError(
+                "it is the base file of an append-only Redis, and lacks the writes since the "
+                f"last rewrite: {PART_ADVICE}"
+            )
+        yield from chain(first, records)
+        _check_end(stream)
+    elif kind is FileKind.AOF:
+        raise _AppendOnlyError(f"it is an append-only file: {_AOF_ADVICE}")
+    elif kind is FileKind.BACKUP:
+        raise SourceError(f"it is a backup of Quorate: {QUORATE_ADVICE}")
+    elif kind.is_text or kind in {FileKind.EXPORT, FileKind.EMPTY}:
+        yield from json_lines.read_records(stream)
+    elif kind.advice:
+        raise SourceError(f"it is {content.describe()}")
+    else:
+        raise SourceError(
+            f"it is {content.describe()}: give an RDB file, append-only files or JSON Lines"
+        )
 
 
 def _check_end(stream: IO[bytes]) -> None:
-    """Refuses commands after RDB data. Reading to the end also verifies gzip's checksum."""
-    rest = stream.read(_HEAD_BYTES)
-    is_mark = len(rest) == 40 and rest.isalnum()  # `redis-cli --rdb -` leaves it
-    if rest and not is_mark:
+    """Refuses commands after RDB data. Reading to the end also verifies a compression."""
+    rest = stream.read(_END_MARK_BYTES + 1)
+    if rest and not (len(rest) == _END_MARK_BYTES and rest.isalnum()):
         raise _AppendOnlyError(
             f"more follows its RDB data, as in an append-only file: {_AOF_ADVICE}"
         )
 
 
-@dataclass(frozen=True)
+@contextlib.contextmanager
+def _content_of(file: IO[bytes]) -> Iterator[Unpacked]:
+    try:
+        with unpacked(file) as content:
+            yield content
+    except UnpackError as error:
+        raise SourceError(str(error)) from None
+
+
+@dataclasses.dataclass(frozen=True)
 class FileImport:
     """One import of files. Its methods raise `ImportFailedError` and `SourceError`.
+
+    They raise `TemporaryFolderError` if they need the system's temporary folder, and there is none.
 
     Attributes:
         target: the cluster.
         omissions: handles data that the cluster does not support.
         console: the operator's terminal or log.
         directory: the folder for temporary files; None for the system's default.
+        limit: the most bytes that are unpacked into temporary files.
         replaces: whether keys and libraries of the cluster may be replaced.
         is_single: whether a file is imported alone, even if it belongs to others.
     """
@@ -119,11 +126,16 @@ class FileImport:
     omissions: Omissions
     console: Console
     directory: Path | None
+    limit: int
     replaces: bool
     is_single: bool
 
     def of_path(self, path: Path) -> None:
         """Imports a file with all that belongs to it, or the data in a folder."""
+        if not self.is_single and (found := compressed_one_by_one(path)):
+            folder, paths = found
+            self._of_packed(str(folder), lambda staging: staging.unpack(files_at(paths, folder)))
+            return
         located = path if self.is_single else locate(path)
         if path.is_dir() and located in append_only_in(path):
             located = self._latest_in(path, located)
@@ -132,22 +144,46 @@ class FileImport:
         else:
             if located != path:
                 self.console.say(f"importing {located}")
-            with located.open("rb") as file:
-                try:
-                    auxiliary = self._records(file)
-                except _AppendOnlyError:
-                    if not file.seekable() or os.pread(file.fileno(), len(_GZIP), 0) == _GZIP:
-                        raise
-                    auxiliary = self._append_only(located)
-                else:
-                    if auxiliary is not None and located.suffix != ".aof" and not self.is_single:
-                        neighbours.warn_of_newer_append_only(located, auxiliary, self.console)
+            auxiliary = self._of_file(located)
         if auxiliary is not None:
             neighbours.warn_of_other_shards(located, auxiliary, self.console)
 
     def of_stream(self, file: IO[bytes]) -> None:
         """Imports standard input."""
-        neighbours.warn_of_other_shards(None, self._records(file) or {}, self.console)
+        auxiliary = self._of_content(file, "standard input")
+        neighbours.warn_of_other_shards(None, auxiliary or {}, self.console)
+
+    def _of_file(self, path: Path) -> dict[bytes, bytes] | None:
+        """Imports one file, and returns the auxiliary fields of RDB data that it has itself."""
+        with path.open("rb") as file:
+            try:
+                auxiliary = self._of_content(file, str(path))
+            except _AppendOnlyError:
+                if not file.seekable():
+                    raise
+                file.seek(0)
+                with _content_of(file) as content:
+                    is_compressed = bool(content.compressions)
+                if not is_compressed:
+                    return self._append_only(path)
+                packed = files_at([path], path.parent)
+                self._of_packed(str(path.parent), lambda staging: staging.unpack(packed))
+                return None
+        if auxiliary is not None and plain_name(path).suffix != ".aof" and not self.is_single:
+            neighbours.warn_of_newer_append_only(path, auxiliary, self.console)
+        return auxiliary
+
+    def _of_packed(self, name: str, unpack: Callable[[StagingFolder], Path]) -> None:
+        """Imports what `unpack` puts into a temporary folder, which messages call `name`."""
+        directory = self.directory or temporary_folder()
+        with contextlib.closing(StagingFolder(directory, self.limit, self.console)) as staging:
+            console = RenamingConsole(self.console, str(staging.root), name)
+            try:
+                path = unpack(staging)
+                is_single = self.is_single and not path.is_dir()
+                dataclasses.replace(self, console=console, is_single=is_single).of_path(path)
+            except (SourceError, UnpackError) as error:
+                raise SourceError(console.renamed(str(error))) from None
 
     def _latest_in(self, folder: Path, append_only: Path) -> Path:
         dump = neighbours.later_dump(append_only)
@@ -170,30 +206,39 @@ class FileImport:
             self.target,
             self.omissions,
             self.console,
-            directory=self.directory,
+            directory=self.directory or temporary_folder(),
             replaces=self.replaces,
         )
 
-    def _records(self, file: IO[bytes]) -> dict[bytes, bytes] | None:
-        """Imports a file. Unless it is a pipe, the whole file is checked first.
+    def _of_content(self, file: IO[bytes], name: str) -> dict[bytes, bytes] | None:
+        """Imports a file. Unless it is a pipe with records, the whole file is checked first.
 
         Returns:
-            The auxiliary fields of RDB data; None for JSON Lines.
+            The auxiliary fields of RDB data; None for other kinds.
         """
-        begun, of_all = time.monotonic(), ""
+        begun, start = time.monotonic(), file.tell() if file.seekable() else None
         auxiliary: dict[bytes, bytes] = {}
-        if file.seekable():
-            start = file.tell()
-            records = records_in(file, auxiliary, allows_base=self.is_single)
-            of_all = f" of {check(records, self.target, self.omissions, self.console):,}"
-            file.seek(start)
-        records = records_in(file, auxiliary, allows_base=self.is_single)
+        with _content_of(file) as content:
+            if content.kind in CONTAINERS - {FileKind.BACKUP}:
+                self._of_packed(name, lambda staging: staging.unpack_container(content))
+                return None
+            records = records_in(content, auxiliary, allows_base=self.is_single)
+            if start is None:
+                self._load(records, "", begun)
+                return auxiliary if _IS_RDB in auxiliary else None
+            keys = check(records, self.target, self.omissions, self.console)
+        file.seek(start)
+        with _content_of(file) as content:
+            records = records_in(content, auxiliary, allows_base=self.is_single)
+            self._load(records, f" of {keys:,}", begun)
+        return auxiliary if _IS_RDB in auxiliary else None
+
+    def _load(self, records: Iterator[Record], of_all: str, begun: float) -> None:
         imported, expired = _write(
             records, of_all, self.target, self.omissions, self.console, replaces=self.replaces
         )
         left_out = f"; {counted(expired, 'key')} had expired" if expired else ""
         self.console.say(f"imported {imported} in {time.monotonic() - begun:.1f} s{left_out}")
-        return auxiliary if _IS_RDB in auxiliary else None
 
 
 def _write(

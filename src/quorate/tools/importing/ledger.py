@@ -25,7 +25,8 @@ def open_ledger(directory: Path) -> sqlite3.Connection:
 def temporary_files_failed(directory: Path, error: Exception) -> ImportFailedError:
     cause = cause_of(error) if isinstance(error, OSError) else str(error)
     return ImportFailedError(
-        f"cannot keep temporary files in {directory}: {cause}; give another --spool-dir"
+        f"cannot keep temporary files in {directory}: {cause}; give another --spool-dir, or set "
+        "TMPDIR"
     )
 
 

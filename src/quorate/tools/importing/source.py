@@ -2,12 +2,14 @@
 
 import time
 from collections.abc import Iterator
+from itertools import groupby, islice
 from typing import Any, NamedTuple
 
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
-from quorate.tools.importing.reports import ImportFailedError
+from quorate.tools.importing.reports import ImportFailedError, named
+from quorate.tools.importing.slots import slot_of
 from quorate.transfer.loading import Words
 from quorate.transfer.translation import Key
 
@@ -21,10 +23,13 @@ MAX_FETCH_BYTES = 8 * 1024 * 1024
 
 _TYPES = frozenset(b"hash list none set stream string zset".split())
 _POSITION = [[b"INFO", b"replication"], [b"TIME"]]
+_REDIRECTIONS = ("MOVED ", "ASK ")
+_READS_PER_KEY = 5
 _ADVICE = {
     "NOAUTH": "give --source-password-file, or set QUORATE_SOURCE_PASSWORD",
     "WRONGPASS": "check --source-user, and --source-password-file or QUORATE_SOURCE_PASSWORD",
     "NOPERM": "allow it with ACL SETUSER, or give another --source-user",
+    "CLUSTERDOWN": "see `redis-cli --cluster check`",
     "OOM": "raise the maxmemory of the source",
     "without any password": "give no password for the source",
     "authority that has signed it": "give --source-ca",
@@ -40,6 +45,14 @@ def _with_advice(text: str) -> str:
 
 def source_lost(address: str, error: OSError) -> ImportFailedError:
     return ImportFailedError(f"cannot use the source {address}: {_with_advice(reason_of(error))}")
+
+
+def slots_have_moved(sign: str) -> ImportFailedError:
+    return ImportFailedError(
+        f"slots of the Redis Cluster are moving or have moved, by resharding or a failover: "
+        f"{sign}. Import when `redis-cli --cluster check` finds no fault, and move no slots "
+        "until the switch"
+    )
 
 
 class SourcePosition(NamedTuple):
@@ -79,6 +92,8 @@ class Source:
     Attributes:
         name: its product name and version, for messages.
         is_replica: whether it has a master.
+        is_in_cluster: whether it is a node of a Redis Cluster.
+        slots: its slots, if it is one of several shards; None if it has all keys.
         has_dates: whether it has `PEXPIRETIME`.
         has_field_deadlines: whether it has `HPEXPIRETIME`.
     """
@@ -88,7 +103,8 @@ class Source:
         self.access = access
         self.name = ""
         self.is_replica = self.has_dates = self.has_field_deadlines = False
-        self._is_in_cluster = False
+        self.is_in_cluster = False
+        self.slots: frozenset[int] | None = None
         self._connection: ImportConnection | None = None
 
     def close(self) -> None:
@@ -112,7 +128,10 @@ class Source:
         kind = "valkey" if "valkey_version" in info else "redis"
         self.name = f"{kind.title()} {info.get(f'{kind}_version', '')}"
         self.is_replica = info.get("role") != "master"
-        probes = [[b"PEXPIRETIME", b""], [b"HPEXPIRETIME", b"", b"FIELDS", b"1", b""]]
+        self.is_in_cluster = info.get("cluster_enabled") == "1"
+        if self.is_in_cluster and self.is_replica:
+            self.close()  # the next connection sends `READONLY`
+        probes = [[b"PEXPIRETIME"], [b"HPEXPIRETIME"]]  # without a key, which a shard may not serve
         self.has_dates, self.has_field_deadlines = (
             "unknown command" not in str(reply) for reply in self.call(probes)
         )
@@ -127,26 +146,15 @@ class Source:
             raise ImportFailedError(
                 f"the source {self.address} is a Sentinel: give the address of the master"
             )
-        self._is_in_cluster = info.get("cluster_enabled") == "1"
-        self.refuse_shard()
 
-    def refuse_shard(self) -> None:
-        """Refuses a node of a Redis Cluster that has only a part of the keys."""
-        if not self._is_in_cluster:
-            return
-        shards = fields_of(self.ask(b"CLUSTER", b"INFO")).get("cluster_size")
-        if shards not in {"0", "1"}:
-            raise ImportFailedError(
-                f"the source {self.address} is one of {shards} shards of a Redis Cluster, and "
-                "has only a part of the keys: stop the writers, and import an .rdb file of "
-                "each shard with --replace"
-            )
-        (reply,) = self.call([[b"EXISTS", b""]])
-        if str(reply).startswith("MOVED") and self.info(b"replication").get("role") == "master":
-            raise ImportFailedError(
-                f"the source {self.address} is a node of a Redis Cluster without slots, and has "
-                f"no keys: import from {str(reply).rpartition(' ')[2]}"
-            )
+    def owns(self, key: Key) -> bool:
+        """Whether a key belongs to this server, and not to another shard."""
+        return self.slots is None or slot_of(key[1]) in self.slots
+
+    def check_owned(self, key: Key) -> None:
+        """Raises an error if a key that this server has sent belongs to another shard."""
+        if not self.owns(key):
+            raise slots_have_moved(f"{self.address} has {named(key)} of another shard")
 
     def info(self, section: bytes) -> dict[str, str]:
         return fields_of(self.ask(b"INFO", section))
@@ -158,10 +166,12 @@ class Source:
             try:
                 if self._connection is None:
                     self._connection = ImportConnection(self.address, self.access, SILENCE_S)
+                    if self.is_in_cluster and self.is_replica:  # else it redirects to its master
+                        _checked(self._connection.call([[b"READONLY"]])[0], b"READONLY")
                 replies = self._connection.call(commands)
                 for reply in replies:
-                    if isinstance(reply, Exception) and str(reply).startswith(("LOADING", "BUSY ")):
-                        raise ConnectionError(str(reply))  # temporary, like an outage
+                    if isinstance(reply, Exception):
+                        self._raise_if_not_served(str(reply))
             except OSError as error:
                 self.close()
                 if is_refusal(error) or time.monotonic() > deadline:
@@ -169,6 +179,12 @@ class Source:
                 time.sleep(RETRY_PAUSE_S)
             else:
                 return replies
+
+    def _raise_if_not_served(self, error: str) -> None:
+        if error.startswith(("LOADING", "BUSY ", "CLUSTERDOWN")):
+            raise ConnectionError(error)  # temporary, like an outage
+        if error.startswith(_REDIRECTIONS):
+            raise slots_have_moved(f"{self.address} answers {error}")
 
     def ask(self, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
         """Returns the reply to a command that has no reason to fail."""
@@ -186,15 +202,15 @@ class Source:
         # No transaction: Redis 7.0 refuses all transactions while it is above its maxmemory.
         return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
 
-    def _at_one_instant(self, commands: list[Words]) -> tuple[SourcePosition, list[Any]]:
-        """Executes reads, and returns their place in the stream of changes with their replies."""
-        commands = [*_POSITION, *commands]
-        transaction = [[b"MULTI"], *commands, [b"EXEC"]]
-        *_, results = map(
-            _checked, self.call(transaction), [arguments[0] for arguments in transaction]
-        )
-        text, date, *replies = map(_checked, results, [arguments[0] for arguments in commands])
-        return self._position_of(text, date), replies
+    def _at_instants(self, groups: list[list[Words]]) -> Iterator[tuple[SourcePosition, list[Any]]]:
+        """Executes each group of reads atomically, and yields its position and its replies."""
+        transactions = [[[b"MULTI"], *_POSITION, *group, [b"EXEC"]] for group in groups]
+        received = iter(self.call([command for each in transactions for command in each]))
+        for transaction in transactions:
+            names = [arguments[0] for arguments in transaction]
+            *_, results = map(_checked, islice(received, len(names)), names)
+            text, date, *replies = map(_checked, results, names[1:])
+            yield self._position_of(text, date), replies
 
     def _position_of(self, text: bytes, date: list[bytes]) -> SourcePosition:
         seconds, microseconds = date
@@ -216,35 +232,54 @@ class Source:
             info.get("master_link_status", "up") == "up",
         )
 
-    def fetch(self, keys: list[Key]) -> tuple[SourcePosition, list[Fetched]]:
-        """Fetches a prefix of these keys, at least one key, atomically."""
+    def fetch(self, keys: list[Key]) -> list[tuple[SourcePosition, list[Fetched]]]:
+        """Fetches a prefix of these keys, at least one key.
+
+        Returns:
+            Ascending positions, each with keys as they were there. There are several only in a
+            Redis Cluster, where a transaction may name the keys of only one slot.
+        """
+        groups: dict[int, dict[Key, list[Words]]] = {}
+        for key, reads in self._reads_of(keys):
+            groups.setdefault(slot_of(key[1]) if self.is_in_cluster else 0, {})[key] = reads
+        instants = self._at_instants(
+            [[read for reads in group.values() for read in reads] for group in groups.values()]
+        )
+        results = [
+            (position, list(self._fetched(list(group), replies, position)))
+            for group, (position, replies) in zip(groups.values(), instants, strict=True)
+        ]
+        runs = (list(run) for _, run in groupby(results, key=lambda each: each[0].offset))
+        return [(run[-1][0], [key for _, fetched in run for key in fetched]) for run in runs]
+
+    def _reads_of(self, keys: list[Key]) -> Iterator[tuple[Key, list[Words]]]:
+        """Yields the commands that fetch each key, until the keys reach `MAX_FETCH_BYTES`."""
         probes: list[Words] = []
         for database, name in keys:
             probes += [[b"SELECT", b"%d" % database], [b"TYPE", name], [b"MEMORY", b"USAGE", name]]
         found = self.call(probes)
-        commands: list[Words] = []
         size = 0
-        for (database, name), kind, usage in zip(keys, found[1::3], found[2::3], strict=True):
+        for key, kind, usage in zip(keys, found[1::3], found[2::3], strict=True):
+            database, name = key
             is_wanted = kind in _TYPES and database < DATABASES
             size += usage if is_wanted and isinstance(usage, int) else 0
-            if commands and size > MAX_FETCH_BYTES:
-                break
-            commands += [
+            if key != keys[0] and size > MAX_FETCH_BYTES:
+                return
+            reads = [
                 [b"SELECT", b"%d" % database],
                 [b"TYPE", name],
                 [b"DUMP" if is_wanted else b"EXISTS", name],
                 [b"PEXPIRETIME" if self.has_dates else b"PTTL", name],
                 [b"MEMORY", b"USAGE", name],  # unlike the others, it finds a hidden key
             ]
-        position, replies = self._at_one_instant(commands)
-        return position, list(self._fetched(keys, replies, position))
+            yield key, reads
 
     def _fetched(
         self, keys: list[Key], replies: list[Any], at: SourcePosition
     ) -> Iterator[Fetched]:
         start_ms = 0 if self.has_dates else at.time_ms
-        columns = [replies[n::5] for n in (1, 2, 3, 4)]
-        for key, kind, dump, ms, usage in zip(keys, *columns, strict=False):
+        columns = [replies[n::_READS_PER_KEY] for n in range(1, _READS_PER_KEY)]
+        for key, kind, dump, ms, usage in zip(keys, *columns, strict=True):
             payload = dump if isinstance(dump, bytes) else None
             if payload is None and kind in _TYPES - {b"none"} and key[0] < DATABASES:
                 continue  # its type has changed since the probe; it is fetched the next time

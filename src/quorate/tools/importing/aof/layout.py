@@ -7,16 +7,22 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from quorate.runtime.files.system_errors import cause_of
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.transfer.aof.manifest import MAX_MANIFEST_BYTES, files_of
 from quorate.transfer.records import SourceError
 
 MAX_OPEN_ATTEMPTS = 10
+QUORATE_ADVICE = (
+    "`quorate restore` makes a new cluster of it, and `quorate export --from PATH | quorate import "
+    "-` adds its keys to this one"
+)
 PART_ADVICE = (
     "give the folder with the manifest and all its files, usually appendonlydir. To import this "
     "file alone, give --single-file"
 )
 
 _PART = re.compile(r"(?P<prefix>.+)\.\d+\.(?:base\.rdb|base\.aof|incr\.aof)", re.DOTALL)
+_COMPRESSED = {".gz", ".bz2", ".xz", ".zst", ".zstd", ".lz4"}
 _TEMPORARY = "temp-"
 """Redis writes a new manifest or base file under such a name, and then renames it."""
 
@@ -44,9 +50,8 @@ def locate(path: Path) -> Path:
         for manifest in _manifests_in(each.parent):
             if (part and manifest.stem == part["prefix"]) or _lists(manifest, each):
                 return manifest
-    if _PART.fullmatch(path.name) or (
-        path.name.startswith(_TEMPORARY) and path.suffix in {".aof", ".incr"}
-    ):
+    plain = plain_name(path)
+    if is_part(plain) or (is_unfinished(plain) and plain.suffix in {".aof", ".incr"}):
         raise SourceError(f"it is only one of the append-only files of a Redis: {PART_ADVICE}")
     if path.suffix == ".aof":  # as Redis 7 does, if both are there
         return next((m for m in _manifests_below(path.parent) if m.stem == path.name), path)
@@ -57,12 +62,52 @@ def is_manifest(path: Path) -> bool:
     return path.suffix == ".manifest"
 
 
+def is_part(path: Path) -> bool:
+    """Whether this is the name of a base or incr file, which a manifest lists."""
+    return _PART.fullmatch(path.name) is not None
+
+
+def is_unfinished(path: Path) -> bool:
+    return path.name.startswith(_TEMPORARY)
+
+
+def plain_name(path: Path) -> Path:
+    """Returns a path without the suffix of a compression."""
+    return path.with_suffix("") if path.suffix.lower() in _COMPRESSED else path
+
+
+def compressed_one_by_one(path: Path) -> tuple[Path, list[Path]] | None:
+    """Finds append-only files that were compressed in their folder, as by `gzip -r`.
+
+    Args:
+        path: the folder, its parent, or one of the files.
+
+    Returns:
+        A folder and the files of Redis within it; None if no compressed file is needed.
+    """
+    plain = plain_name(path)
+    if path.is_dir():
+        folder, paths = path, _files_in(path, "*") + _files_in(path, "*/*")
+    elif is_part(plain) or is_manifest(plain):
+        folder, paths = path.parent, _files_in(path.parent, "*")
+    else:
+        return None
+    packed = [plain_name(each) for each in paths if plain_name(each) != each]
+    if not any(is_part(each) or is_manifest(each) for each in packed):
+        return None
+    with contextlib.suppress(OSError, SourceError):
+        if any(all(map(Path.exists, paths_of(each))) for each in append_only_in(folder)):
+            return None
+    suffixes = {".rdb", ".aof", ".manifest", ".conf"}
+    return folder, [each for each in paths if plain_name(each).suffix in suffixes]
+
+
 def append_only_in(folder: Path) -> list[Path]:
     """Returns the manifests in a folder or directly below it; without any, its single files."""
     return (
         _manifests_in(folder)
         or _manifests_below(folder)
-        or [path for path in _files_in(folder, "*.aof") if not _PART.fullmatch(path.name)]
+        or [path for path in _files_in(folder, "*.aof") if not is_part(path)]
     )
 
 
@@ -136,10 +181,18 @@ def _in_folder(folder: Path) -> Path:
             f"it has {parts[0].relative_to(folder)}, but not the manifest that lists the "
             "append-only files: copy the whole folder again"
         )
-    found = found or _files_in(folder, "*.rdb")
+    files = _files_in(folder, "*")
+    found = (
+        found
+        or [path for path in files if path.suffix == ".rdb"]
+        or [path for path in files if plain_name(path).suffix == ".aof"]
+        or [path for path in files if plain_name(path).suffix == ".rdb"]
+    )
     if len(found) > 1:
         names = ", ".join(str(path.relative_to(folder)) for path in found)
         raise SourceError(f"it has the data of several servers or times ({names}): give one file")
+    if not found and (folder / IDENTITY_NAME).is_file():
+        raise SourceError(f"it is a data directory of Quorate: {QUORATE_ADVICE}")
     if not found:
         raise SourceError(
             "it is a folder without append-only files or an .rdb file: give the data directory of "
@@ -150,7 +203,7 @@ def _in_folder(folder: Path) -> Path:
 
 def _parts_near(folder: Path) -> list[Path]:
     paths = _files_in(folder, "*") + _files_in(folder, "*/*")
-    return [path for path in paths if _PART.fullmatch(path.name)]
+    return [path for path in paths if is_part(path)]
 
 
 def _lists(manifest: Path, path: Path) -> bool:
@@ -169,7 +222,7 @@ def _manifests_below(folder: Path) -> list[Path]:
 
 
 def _files_in(folder: Path, pattern: str) -> list[Path]:
-    paths = [path for path in sorted(folder.glob(pattern)) if not path.name.startswith(_TEMPORARY)]
+    paths = [path for path in sorted(folder.glob(pattern)) if not is_unfinished(path)]
     return [p for p in paths if os.path.isfile(p) and (not is_manifest(p) or _is_redis_manifest(p))]  # noqa: PTH113 - never raises
 
 

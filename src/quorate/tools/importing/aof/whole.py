@@ -2,7 +2,6 @@
 
 import contextlib
 import sqlite3
-import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -39,7 +38,7 @@ def import_append_only(
     omissions: Omissions,
     console: Console,
     *,
-    directory: Path | None,
+    directory: Path,
     replaces: bool,
 ) -> dict[bytes, bytes]:
     """Imports the files of a manifest, or a single file. Returns the auxiliary fields of its RDB.
@@ -48,7 +47,7 @@ def import_append_only(
         ImportFailedError: the cluster does not accept them, or a server changes them.
         SourceError: they are damaged or incomplete.
     """
-    begun, directory = time.monotonic(), directory or Path(tempfile.gettempdir())
+    begun = time.monotonic()
     with contextlib.ExitStack() as stack:
         later = unlisted(located)
         parts = open_parts(located, stack)

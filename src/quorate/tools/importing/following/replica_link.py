@@ -18,10 +18,10 @@ from typing import IO
 
 from quorate.client.connection.access import Access
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
+from quorate.tools.importing.following.spool import ChangeSpool, spool_is_full
+from quorate.tools.importing.following.watch import SourceWatch
 from quorate.tools.importing.reports import Console, ImportFailedError
 from quorate.tools.importing.source import MAX_OUTAGE_S, RETRY_PAUSE_S, SILENCE_S, source_lost
-from quorate.tools.importing.spool import ChangeSpool, spool_is_full
-from quorate.tools.importing.watch import SourceWatch
 
 ACK_INTERVAL_S = 1.0
 MAX_LINE_BYTES = 4096
@@ -33,6 +33,7 @@ _GREETING = [
 ]
 _FULL_RESYNC = re.compile(rb"\+FULLRESYNC (\w+) (\d+)")
 _SNAPSHOT_HEAD = re.compile(rb"\$(?:EOF:(?P<mark>.{40})|(?P<length>\d+))")
+_SEE_LOG = "The source's log says why, such as its client-output-buffer-limit or a failed snapshot"
 _TEMPORARY_REFUSALS = (b"-LOADING", b"-NOMASTERLINK", b"-BUSY")
 
 
@@ -106,7 +107,7 @@ class ReplicaLink:
             self.history, self._received = begun[1], int(begun[2])
             line = self._line(console)
         except OSError as error:
-            raise source_lost(self._address, error) from None
+            raise self._snapshot_lost(error) from None
         if (head := _SNAPSHOT_HEAD.fullmatch(line)) is None:
             raise ImportFailedError(f"the source sends no snapshot ({_text(line)}): see its log")
         self._copy_snapshot(head["mark"], int(head["length"] or 0), file, limit, console)
@@ -139,7 +140,13 @@ class ReplicaLink:
             try:
                 self._buffer = data[end:] + self._receive()
             except OSError as error:
-                raise source_lost(self._address, error) from None
+                raise self._snapshot_lost(error) from None
+
+    def _snapshot_lost(self, error: OSError) -> ImportFailedError:
+        failure = source_lost(self._address, error)
+        if is_refusal(error) or self._watch.is_shutting_down:
+            return failure
+        return ImportFailedError(f"{failure}, before its snapshot was complete. {_SEE_LOG}")
 
     def _request(self, offset: bytes, console: Console | None = None) -> bytes:
         """Connects, and returns the reply to `PSYNC`."""
@@ -225,7 +232,8 @@ class ReplicaLink:
                     raise ImportFailedError(
                         "the connection to the source was lost, and it does not send the changes "
                         f"since then ({_text(reply.partition(b' ')[0])}). If it was not restarted, "
-                        "raise its repl-backlog-size"
+                        "raise its repl-backlog-size. Its log says why it has closed the link, "
+                        "such as its client-output-buffer-limit for replicas"
                     )
                 problem = _text(reply)
             if time.monotonic() > deadline:

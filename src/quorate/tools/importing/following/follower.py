@@ -1,37 +1,34 @@
 """Brings the cluster to any position of a running source."""
 
+import re
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.comparison import note_keys
+from quorate.tools.importing.following.feed import SourceFeed
+from quorate.tools.importing.following.mirror import Mirror
 from quorate.tools.importing.loader import RECORDS_PER_REPORT, Loader, load_code
-from quorate.tools.importing.mirror import Mirror
-from quorate.tools.importing.replica_link import ReplicaLink
-from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, counted, named
-from quorate.tools.importing.source import Fetched, Source, SourcePosition
-from quorate.tools.importing.spool import ChangeSpool
+from quorate.tools.importing.reports import Console, Omissions, counted, named, quoted
+from quorate.tools.importing.source import Fetched, SourcePosition
 from quorate.tools.importing.target import Target, check_fatal
 from quorate.transfer.rdb import read_dump
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, UnsupportedRecord
-from quorate.transfer.replication import ChangeParser, Step
 from quorate.transfer.translation import Key
 
-READ_BYTES = 64 * 1024
-"""The most bytes of changes that are applied at a time."""
 MAX_FETCHED_KEYS = 256
 RECORDS_PER_ADVANCE = 5_000
-_WAIT_S = 0.1
+_LIBRARY_NAME = re.compile(rb"#![^\n]*?\sname=(\w+)", re.IGNORECASE)
+
+Positions = list[SourcePosition]
+"""One position for each server of the source."""
 
 
 class SourceFollower:
-    """Loads the snapshot of a source, and follows its changes.
+    """Loads the snapshots of a source's servers, and follows their changes.
 
     Args:
-        source: the connection that fetches single keys.
-        link: the replication link that received the snapshot.
-        spool: the changes after the snapshot.
-        parser: parses the changes from the snapshot's offset on.
+        feeds: the snapshot and the changes of each server.
         target: the cluster.
         mirror: applies the changes.
         omissions: handles data that the cluster does not support.
@@ -41,10 +38,7 @@ class SourceFollower:
 
     def __init__(
         self,
-        source: Source,
-        link: ReplicaLink,
-        spool: ChangeSpool,
-        parser: ChangeParser,
+        feeds: list[SourceFeed],
         target: Target,
         mirror: Mirror,
         omissions: Omissions,
@@ -52,40 +46,39 @@ class SourceFollower:
         *,
         replaces: bool,
     ) -> None:
-        self._source = source
-        self._link = link
-        self._spool = spool
-        self._parser = parser
+        self.feeds = feeds
         self._target = target
         self._mirror = mirror
         self._omissions = omissions
         self._console = console
         self._replaces = replaces
-        self._read = parser.offset
-        self._postponed: list[Step] = []
-        self._libraries: list[bytes | None] = []  # the names of the source's libraries
+        self._codes: dict[bytes, bytes] = {}  # of the source's libraries, by name
+        self._libraries: list[bytes | None] = []  # the names of those that the cluster has
 
     @property
     def has_stale(self) -> bool:
         return bool(self._mirror.stale) or self._mirror.are_libraries_stale
 
-    def load(self, records: Iterable[Record], keys: int) -> None:
-        """Writes the snapshot, which has this number of keys."""
+    def load(self, keys: int) -> None:
+        """Writes the snapshots, which have this number of keys."""
         mirror, done = self._mirror, 0
         if self._replaces:
             note_keys(self._target, mirror.foreign, self._console)
         loader = Loader(self._target, self._skip, mirror.deadlines.hold, may_exist=self._replaces)
-        for number, record in enumerate(records, 1):
+        for number, record in enumerate(self._snapshots(), 1):
             if isinstance(record, KeyRecord):
                 done += record.is_first
                 mirror.foreign.discard((record.database, record.key))
                 loader.add(record)
             else:
                 loader.flush()
-                name = load_code(record, self._target, self._omissions, replaces=self._replaces)
-                self._libraries += [name] * isinstance(record, LibraryRecord)
+                if isinstance(record, LibraryRecord):
+                    self._load_library(record.code)
+                else:
+                    load_code(record, self._target, self._omissions, replaces=self._replaces)
             if number % RECORDS_PER_REPORT == 0:
-                self._link.check()
+                for feed in self.feeds:
+                    feed.check()
                 self._console.show_progress(f"loading: {done:,} of {counted(keys, 'key')}")
             if number % RECORDS_PER_ADVANCE == 0:
                 loader.flush()
@@ -93,45 +86,40 @@ class SourceFollower:
         loader.flush()
         mirror.deadlines.advance()
 
+    def _snapshots(self) -> Iterator[Record]:
+        for feed in self.feeds:
+            yield from feed.snapshot()
+            feed.begin_changes()
+
     def _skip(self, key: Key, reason: str) -> None:
         if self._mirror.skipped.add(key):
             self._omissions.omit(named(key), reason)
 
-    def reach(self, position: SourcePosition) -> None:
-        """Applies the changes up to a position, and none after it."""
-        for steps in self._steps_before(position):
-            self._mirror.apply(steps, position.time_ms)
-            self._acknowledge()
+    def positions(self) -> Positions:
+        """Returns where the servers are now."""
+        return [feed.source.position() for feed in self.feeds]
 
-    def reach_without_writes(self, position: SourcePosition) -> bool:
+    def reach(self, positions: Positions) -> None:
+        """Applies the changes up to these positions, and none after them."""
+        for feed, position in zip(self.feeds, positions, strict=True):
+            self._reach(feed, position)
+
+    def _reach(self, feed: SourceFeed, position: SourcePosition) -> None:
+        for steps in feed.steps_before(position):
+            self._mirror.apply(feed.source, steps, position.time_ms)
+            if not self.has_stale:
+                feed.acknowledge()
+
+    def reach_without_writes(self, positions: Positions) -> bool:
         """Like `reach` while keys only expire. Stops before a client's write and returns False."""
-        for steps in self._steps_before(position):
-            commands = [command for step in steps for command in step.commands]
-            if any(self._mirror.is_write(*command, position.time_ms) for command in commands):
-                self._postponed = steps
-                return False
-            self._mirror.apply(steps, position.time_ms)
+        for feed, position in zip(self.feeds, positions, strict=True):
+            for steps in feed.steps_before(position):
+                commands = [command for step in steps for command in step.commands]
+                if any(self._mirror.is_write(*command, position.time_ms) for command in commands):
+                    feed.postpone(steps)
+                    return False
+                self._mirror.apply(feed.source, steps, position.time_ms)
         return True
-
-    def _steps_before(self, position: SourcePosition) -> Iterator[list[Step]]:
-        self._link.check()
-        if self._link.history not in position.histories or position.offset < self._read:
-            raise ImportFailedError(
-                f"the source {self._source.address} was restarted, or another server answers "
-                "there now, as behind a load balancer"
-            )
-        steps, self._postponed = self._postponed, []
-        yield steps
-        while (behind := position.offset - self._read) > 0:
-            self._link.check()
-            self._console.show_progress(f"following: {behind:,} bytes behind")
-            data = self._spool.read(min(behind, READ_BYTES), _WAIT_S)
-            self._read += len(data)
-            yield self._parser.receive(data)
-
-    def _acknowledge(self) -> None:
-        if not self.has_stale:
-            self._link.acknowledged = self._parser.offset
 
     def refresh(self) -> None:
         """Fetches the keys and libraries that are stale now. Others may become stale meanwhile."""
@@ -139,15 +127,23 @@ class SourceFollower:
         remaining = len(mirror.stale)
         while remaining > 0 and (keys := mirror.stale.oldest(MAX_FETCHED_KEYS)):
             self._console.show_progress(f"fetching {counted(remaining, 'key')} anew")
-            position, fetched = self._source.fetch(keys)
-            # The values are valid at exactly this position: no change is then missed or applied
-            # twice.
-            self.reach(position)
-            self._replace(fetched)
-            remaining -= max(1, len(fetched))
+            remaining -= max(1, sum(self._fetch(feed, keys) for feed in self.feeds))
         if mirror.are_libraries_stale:
             self._replace_libraries()
-        self._acknowledge()
+        if not self.has_stale:
+            for feed in self.feeds:
+                feed.acknowledge()
+
+    def _fetch(self, feed: SourceFeed, keys: list[Key]) -> int:
+        """Replaces some of these keys, of those that one server has. Returns their number."""
+        owned, count = list(filter(feed.source.owns, keys)), 0
+        for position, fetched in feed.source.fetch(owned) if owned else []:
+            # The values are valid at exactly this position: no change is then missed or applied
+            # twice.
+            self._reach(feed, position)
+            self._replace(fetched)
+            count += len(fetched)
+        return count
 
     def _replace(self, fetched: list[Fetched]) -> None:
         mirror, refused = self._mirror, set[Key]()
@@ -185,13 +181,26 @@ class SourceFollower:
     def _replace_libraries(self) -> None:
         """Loads all libraries again. No key depends on them, so they need no position."""
         self._mirror.are_libraries_stale = False
-        codes = self._source.libraries()
+        codes = [code for feed in self.feeds for code in feed.source.libraries()]
         for name in filter(None, self._libraries):
             check_fatal(self._target.write(0, [[b"FUNCTION", b"DELETE", name]])[0])
-        self._libraries = [
-            load_code(LibraryRecord(code), self._target, self._omissions, replaces=self._replaces)
-            for code in codes
-        ]
+        self._codes, self._libraries = {}, []
+        for code in codes:
+            self._load_library(code)
+
+    def _load_library(self, code: bytes) -> None:
+        """Loads a library, unless an earlier shard has one of this name."""
+        name = found[1] if (found := _LIBRARY_NAME.match(code)) else code
+        if name not in self._codes:
+            self._codes[name] = code
+            record = LibraryRecord(code)
+            loaded = load_code(record, self._target, self._omissions, replaces=self._replaces)
+            self._libraries.append(loaded)
+        elif self._codes[name] != code:
+            self._console.warn(
+                f"the shards have different code for the library {quoted(name)}: the cluster gets "
+                "that of the shard with the lowest slot"
+            )
 
 
 def _records_of(fetched: Fetched) -> Iterable[Record]:

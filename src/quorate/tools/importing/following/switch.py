@@ -2,23 +2,25 @@
 
 import time
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 
 from quorate.tools.importing.clocks import check_date, warn_if_clocks_differ
 from quorate.tools.importing.comparison import Comparison
-from quorate.tools.importing.follower import SourceFollower
-from quorate.tools.importing.mirror import Mirror
+from quorate.tools.importing.following.follower import Positions, SourceFollower
+from quorate.tools.importing.following.mirror import Mirror
+from quorate.tools.importing.following.shards import Shards
+from quorate.tools.importing.following.unsent import UnsentChanges
 from quorate.tools.importing.reports import Console, ImportFailedError, counted, named
-from quorate.tools.importing.source import SILENCE_S, Source, SourcePosition
+from quorate.tools.importing.source import SILENCE_S
 from quorate.tools.importing.target import Target
-from quorate.tools.importing.unsent import UnsentChanges
-from quorate.tools.importing.watch import SourceWatch
+from quorate.transfer.translation import Key
 
 CAUGHT_UP_S = 1.0
 """The import has caught up when it reaches the source's current position within this time."""
 QUIET_S = 1.0
 """A source that is not paused must have no write for this time."""
 MIN_REFRESH_INTERVAL_S = 1.0
+SLOT_CHECK_INTERVAL_S = 1.0
 MAX_NAMED_DIFFERENCES = 100
 _ROUND_PAUSE_S = 0.05
 _REFRESH_SHARE = 4
@@ -47,24 +49,23 @@ class Switch:
 
     def __init__(
         self,
-        source: Source,
+        shards: Shards,
         target: Target,
         follower: SourceFollower,
         mirror: Mirror,
-        watch: SourceWatch,
         unsent: UnsentChanges,
         plan: SwitchPlan,
         console: Console,
     ) -> None:
-        self._source = source
+        self._shards = shards
         self._target = target
         self._follower = follower
         self._mirror = mirror
-        self._watch = watch
+        self._feeds = follower.feeds
         self._unsent = unsent
         self._plan = plan
         self._console = console
-        self._refresh_at = 0.0
+        self._refresh_at = self._check_slots_at = 0.0
         self._paused_until: float | None = None
         self._last_refusal = ""
         self._is_master_silent = self._has_reported_abort = False
@@ -95,11 +96,22 @@ class Switch:
         """Ends a pause that this import has begun."""
         if self._paused_until is not None:
             self._paused_until = None
-            self._source.unpause()
+            failures = []
+            for source in self._shards:  # one that is down must not leave the others paused
+                try:
+                    source.unpause()
+                except ImportFailedError as error:
+                    failures.append(error)
+            if failures:
+                raise failures[0]
 
     def _follow(self) -> float:
         """Reaches the source's current position, and returns how long that has taken."""
-        if self._watch.has_aborted_failover and not self._has_reported_abort:
+        if time.monotonic() >= self._check_slots_at:
+            self._shards.check_slots()
+            self._check_slots_at = time.monotonic() + SLOT_CHECK_INTERVAL_S
+        has_aborted = any(feed.watch.has_aborted_failover for feed in self._feeds)
+        if has_aborted and not self._has_reported_abort:
             self._has_reported_abort = True
             self._console.warn("aborted a FAILOVER of the source: its only replica is the import")
         if self._follower.has_stale and (begun := time.monotonic()) >= self._refresh_at:
@@ -109,8 +121,11 @@ class Switch:
                 MIN_REFRESH_INTERVAL_S, (now - begun) * (_REFRESH_SHARE - 1)
             )
         begun = time.monotonic()
-        self._follower.reach(self._source.position())
+        self._catch_up()
         return time.monotonic() - begun
+
+    def _catch_up(self) -> None:
+        self._follower.reach(self._follower.positions())
 
     def _attempt(self) -> bool:
         check_date(self._target, self._console)  # it may have jumped in an outage
@@ -118,29 +133,29 @@ class Switch:
         begun = time.monotonic()
         if self._plan.pause_s is not None:
             self._paused_until = begun + self._plan.pause_s
-            self._source.pause_writes(self._plan.pause_s)
-        self._follower.reach(self._source.position())
+            for source in self._shards:
+                source.pause_writes(self._plan.pause_s)
+        self._catch_up()
         self._follower.refresh()
-        self._follower.reach(self._source.position())  # a fetch makes the source expire keys
+        self._catch_up()  # a fetch makes the source expire keys
         writes, quiet_until = self._mirror.writes, time.monotonic() + QUIET_S
         while self._paused_until is None and time.monotonic() < quiet_until:
             self._console.await_switch(_ROUND_PAUSE_S)
-        if self._source.is_replica:
+        if self._shards.first.is_replica:
             self._is_master_silent = not self._await_master(writes)
-        if self._position_if_quiet(writes) is None:
+        if self._positions_if_quiet(writes) is None:
             return False
-        self._source.refuse_shard()
         if self._unsent.are_possible(self._mirror.bitfields):
             self._fetch_unsent()
-            if self._position_if_quiet(writes) is None:
+            if self._positions_if_quiet(writes) is None:
                 return False
         self._mirror.deadlines.release()
         equal_s = time.monotonic() - begun
         compared, differences = self._compare() if self._plan.compares else (None, [])
-        if (position := self._position_if_quiet(writes, is_released=True)) is None:
+        if (positions := self._positions_if_quiet(writes, is_released=True)) is None:
             return False
-        warn_if_clocks_differ(self._source, self._target, self._console)
-        if departed := self._watch.departed_replicas():
+        warn_if_clocks_differ(self._shards, self._target, self._console)
+        if departed := [name for feed in self._feeds for name in feed.watch.departed_replicas()]:
             self._console.warn(
                 f"replicas have left the source during the import: {', '.join(departed)}. If the "
                 "writers have moved to one of them, the cluster lacks their writes since then"
@@ -152,8 +167,10 @@ class Switch:
             self._console.say(
                 f"compared {counted(compared, 'key')} in {duration_s:.1f} s: all equal"
             )
+        offsets = ", ".join(str(position.offset) for position in positions)
+        where = f"its offset {offsets}" if len(positions) == 1 else f"its shards' offsets {offsets}"
         self._console.say(
-            f"the cluster equals the source at its offset {position.offset}; the switch took "
+            f"the cluster equals the source at {where}; the switch took "
             f"{equal_s:.2f} s. Start the programs with the addresses of the cluster"
         )
         self._report_pause()
@@ -164,11 +181,12 @@ class Switch:
 
         A replica treats a silent link as working for a minute.
         """
-        first, deadline = self._source.position(), time.monotonic() + SILENCE_S
-        self._follower.reach(first)
+        (replica,) = self._shards
+        first, deadline = replica.position(), time.monotonic() + SILENCE_S
+        self._follower.reach([first])
         if self._mirror.writes != writes:
             return True
-        while (position := self._source.position()).offset == first.offset:
+        while (position := replica.position()).offset == first.offset:
             if not position.is_current or time.monotonic() > deadline:
                 return False
             self._console.show_progress("waiting until the source hears from its master")
@@ -181,25 +199,30 @@ class Switch:
                 self._mirror.stale.add(key)
         self._follower.refresh()
 
-    def _position_if_quiet(
-        self, writes: int, *, is_released: bool = False
-    ) -> SourcePosition | None:
-        """Returns the position of the source if it still has this number of writes."""
+    def _positions_if_quiet(self, writes: int, *, is_released: bool = False) -> Positions | None:
+        """Returns the positions of the source if it still has this number of writes.
+
+        Each shard was quiet between its position at that count and its position now. All earlier
+        positions were taken before all later ones, so the shards were quiet at one instant.
+        """
         # Asked first: a failover that ends after this question shows in the position.
-        doubt = self._watch.doubt(self._source)
-        mirror, position = self._mirror, self._source.position()
-        if self._is_master_silent or not position.is_current:
+        doubts = [feed.watch.doubt(feed.source) for feed in self._feeds]
+        doubt = next(filter(None, doubts), None)
+        mirror, positions = self._mirror, self._follower.positions()
+        # Asked last: a move that began before the positions shows in the slots.
+        self._shards.check_slots()
+        if self._is_master_silent or not all(position.is_current for position in positions):
             doubt = "the source is a replica that is cut off from its master"
         if is_released:
             # The cluster expires keys by itself now, so a write has to wait for `hold_again`.
-            is_quiet = self._follower.reach_without_writes(position)
+            is_quiet = self._follower.reach_without_writes(positions)
             if doubt or not is_quiet:
                 mirror.deadlines.hold_again()
         else:
-            self._follower.reach(position)
+            self._follower.reach(positions)
             is_quiet = mirror.writes == writes and not self._follower.has_stale
         if is_quiet and not doubt:
-            return position
+            return positions
         if doubt:
             refusal = doubt
         elif self._paused_until is not None:
@@ -218,17 +241,19 @@ class Switch:
 
     def _compare(self) -> tuple[int, list[str]]:
         mirror = self._mirror
-        comparison = Comparison(
-            self._source,
-            self._target,
-            lambda key: key in mirror.skipped or key in mirror.foreign,
-            self._console,
-        )
+
+        def is_left_out(key: Key) -> bool:
+            return key in mirror.skipped or key in mirror.foreign
+
+        comparisons = [
+            Comparison(source, self._target, is_left_out, self._console) for source in self._shards
+        ]
+        found = chain.from_iterable(comparison.differences() for comparison in comparisons)
         differences = [
             f"{named(key)} differs: {difference}"
-            for key, difference in islice(comparison.differences(), MAX_NAMED_DIFFERENCES)
+            for key, difference in islice(found, MAX_NAMED_DIFFERENCES)
         ]
-        return comparison.keys, differences
+        return sum(comparison.keys for comparison in comparisons), differences
 
     def _report(self, differences: list[str]) -> None:
         for line in differences:

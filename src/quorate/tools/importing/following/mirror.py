@@ -47,7 +47,6 @@ class Mirror:
 
     def __init__(
         self,
-        source: Source,
         target: Target,
         ledger: sqlite3.Connection,
         omissions: Omissions,
@@ -60,7 +59,6 @@ class Mirror:
         self.deadlines = HeldDeadlines(ledger, target, self.stale, console)
         self.are_libraries_stale = False
         self.writes = self.bitfields = 0
-        self._source = source
         self._target = target
         self._omissions = omissions
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
@@ -68,8 +66,8 @@ class Mirror:
         self._queues: dict[int, list[list[_QueuedChange]]] = {}
         """By database; each inner list takes effect at one instant."""
 
-    def apply(self, steps: list[Step], source_time_ms: int) -> None:
-        """Executes steps that the source has made before this time."""
+    def apply(self, source: Source, steps: list[Step], source_time_ms: int) -> None:
+        """Executes steps that a server has made before this time."""
         for step in steps:
             together: list[_QueuedChange] = []
             last = 0
@@ -77,7 +75,7 @@ class Mirror:
                 if database != last or arguments[0] in translation.ON_DATABASES:
                     self._enqueue(last, together)
                     together, last = [], database
-                changes = self._changes_of(database, arguments, source_time_ms)
+                changes = self._changes_of(source, database, arguments, source_time_ms)
                 if changes and any(key[0] != database for key in changes[0].written):
                     self._enqueue(database, together)
                     together = []
@@ -94,7 +92,7 @@ class Mirror:
             self._queues.setdefault(database, []).append(together)
 
     def _changes_of(
-        self, database: int, arguments: Words, source_time_ms: int
+        self, source: Source, database: int, arguments: Words, source_time_ms: int
     ) -> list[_QueuedChange]:
         name = arguments[0]
         if name in translation.WITHOUT_EFFECT:
@@ -102,6 +100,11 @@ class Mirror:
         self.writes += self.is_write(database, arguments, source_time_ms)
         self.bitfields += name == b"BITFIELD"
         if name in translation.ON_DATABASES:
+            if source.slots is not None:
+                raise ImportFailedError(
+                    f"the shard {source.address} has executed {name.decode()}, which the cluster "
+                    "cannot limit to the keys of one shard: import while no program does that"
+                )
             self._change_databases(database, arguments)
             return []
         if name == b"FUNCTION":
@@ -111,9 +114,11 @@ class Mirror:
             self.hidden.discard((database, arguments[1]))
             return []
         written, read = translation.keys_of(database, arguments) or (
-            self._ask_keys(database, arguments),
+            self._ask_keys(source, database, arguments),
             [],
         )
+        for key in written:
+            source.check_owned(key)
         commands = translation.translate(arguments)
         if (
             commands is None
@@ -178,13 +183,13 @@ class Mirror:
         for key in keys:
             self.stale.add(key)
 
-    def _ask_keys(self, database: int, arguments: Words) -> list[Key]:
+    def _ask_keys(self, source: Source, database: int, arguments: Words) -> list[Key]:
         if arguments[0] in translation.SCRIPTS:
             raise ImportFailedError(
                 "the source sends scripts instead of what they write, and a script may write any "
                 "key: run `CONFIG SET lua-replicate-commands yes` there, or upgrade it to Redis 7"
             )
-        keys = self._source.keys_of(database, arguments)
+        keys = source.keys_of(database, arguments)
         if not keys:
             self._omissions.omit(f"the command {quoted(arguments[0])}", "Quorate does not have it")
         return keys

@@ -2,39 +2,35 @@
 
 import contextlib
 import sqlite3
-import tempfile
 import time
+from itertools import chain
 from pathlib import Path
-from typing import IO
 
 from quorate.tools.importing.clocks import warn_if_clocks_differ
-from quorate.tools.importing.follower import SourceFollower
+from quorate.tools.importing.following.feed import SourceFeed
+from quorate.tools.importing.following.follower import SourceFollower
+from quorate.tools.importing.following.mirror import Mirror
+from quorate.tools.importing.following.shards import Shards
+from quorate.tools.importing.following.switch import Switch, SwitchPlan
+from quorate.tools.importing.following.unsent import UnsentChanges
 from quorate.tools.importing.ledger import open_ledger, temporary_files_failed
 from quorate.tools.importing.loader import check
-from quorate.tools.importing.mirror import Mirror
-from quorate.tools.importing.replica_link import ReplicaLink
 from quorate.tools.importing.reports import Console, ImportFailedError, Omissions, counted
 from quorate.tools.importing.source import Source
-from quorate.tools.importing.spool import ChangeSpool
-from quorate.tools.importing.switch import Switch, SwitchPlan
 from quorate.tools.importing.target import ClusterLostError, Target
-from quorate.tools.importing.unsent import UnsentChanges
-from quorate.tools.importing.watch import SourceWatch
-from quorate.transfer.rdb import read_records
-from quorate.transfer.replication import ChangeParser
 
 
 class LiveImport:
     """One import from a connected source.
 
     Args:
-        source: the Redis server.
+        shards: the servers of the source.
         target: the cluster.
         plan: how the switch is made.
         omissions: handles data that the cluster does not support.
         console: the operator's terminal or log.
         directory: the folder for temporary files.
-        spool_limit: the most bytes of the snapshot, and of changes that wait.
+        spool_limit: the most bytes of each snapshot, and of each server's changes that wait.
         replaces: whether keys and libraries of the cluster may be replaced.
 
     Attributes:
@@ -43,7 +39,7 @@ class LiveImport:
 
     def __init__(
         self,
-        source: Source,
+        shards: Shards,
         target: Target,
         plan: SwitchPlan,
         omissions: Omissions,
@@ -53,7 +49,7 @@ class LiveImport:
         spool_limit: int,
         replaces: bool,
     ) -> None:
-        self._source = source
+        self._shards = shards
         self._target = target
         self._plan = plan
         self._omissions = omissions
@@ -65,18 +61,20 @@ class LiveImport:
 
     def run(self) -> None:
         """Returns after the switch. Raises `ImportFailedError` or `SourceError`."""
-        self._check_source()
+        for source in self._shards:
+            self._check_source(source)
+        warn_if_clocks_differ(self._shards, self._target, self._console)
+        first, count = self._shards.first, len(self._shards)
+        role = ", a replica," if first.is_replica else f", {count} shards," if count > 1 else ""
+        addresses = ", ".join(source.address for source in self._shards)
+        self._console.say(f"importing {first.name}{role} from {addresses}")
         try:
-            with (
-                tempfile.TemporaryFile(dir=self._directory) as snapshot,
-                contextlib.ExitStack() as stack,
-            ):
-                self._move(snapshot, stack)
+            with contextlib.ExitStack() as stack:
+                self._move(stack)
         except (OSError, sqlite3.OperationalError) as error:
             raise temporary_files_failed(self._directory, error) from None
 
-    def _check_source(self) -> None:
-        source = self._source
+    def _check_source(self, source: Source) -> None:
         if self._plan.pause_s is not None:
             if source.is_replica:
                 raise ImportFailedError(
@@ -90,73 +88,49 @@ class LiveImport:
                     "which the writers go on: stop the Sentinels, or leave out --pause-source"
                 )
             source.pause_writes(0)  # a refusal should not wait for the switch
-        warn_if_clocks_differ(source, self._target, self._console)
         if "min_slaves_good_slaves" in source.info(b"replication") and not source.is_replica:
             self._console.warn(
                 "the source counts the import as a replica for its min-replicas-to-write: raise "
                 "that by one until the import ends"
             )
-        role = ", a replica," if source.is_replica else ""
-        self._console.say(f"importing {source.name}{role} from {source.address}")
 
-    def _move(self, snapshot: IO[bytes], stack: contextlib.ExitStack) -> None:
-        source, target, console = self._source, self._target, self._console
+    def _move(self, stack: contextlib.ExitStack) -> None:
+        shards, target, console = self._shards, self._target, self._console
         ledger = stack.enter_context(contextlib.closing(open_ledger(self._directory)))
-        spool = stack.enter_context(
-            contextlib.closing(ChangeSpool(self._directory, self._spool_limit))
-        )
-        watch = stack.enter_context(contextlib.closing(SourceWatch(source.address, source.access)))
-        watch.start(source)
-        unsent = UnsentChanges(source, target, console)
-        link = ReplicaLink(source.address, source.access, spool, watch, source.position().offset)
-        stack.callback(link.close)
+        unsent = UnsentChanges(shards, target, console)
 
-        begun = time.monotonic()
-        offset = link.synchronize(snapshot, self._spool_limit, console)
-        keys, database = self._check_snapshot(snapshot)
+        begun, feeds = time.monotonic(), []
+        for source in shards:
+            feed = SourceFeed(source, self._directory, self._spool_limit, console)
+            feeds.append(stack.enter_context(contextlib.closing(feed)))
+            feed.synchronize()
+        records = chain.from_iterable(feed.snapshot() for feed in feeds)
+        keys = check(records, target, self._omissions, console)
+        shards.check_slots()
         console.say(
             f"received a snapshot of {counted(keys, 'key')} in {time.monotonic() - begun:.1f} s"
         )
 
-        mirror = Mirror(source, target, ledger, self._omissions, console)
-        parser = ChangeParser(offset, database)
+        mirror = Mirror(target, ledger, self._omissions, console)
         follower = SourceFollower(
-            source,
-            link,
-            spool,
-            parser,
-            target,
-            mirror,
-            self._omissions,
-            console,
-            replaces=self._replaces,
+            feeds, target, mirror, self._omissions, console, replaces=self._replaces
         )
-        switch = Switch(source, target, follower, mirror, watch, unsent, self._plan, console)
+        switch = Switch(shards, target, follower, mirror, unsent, self._plan, console)
         self.holds_deadlines = True
         try:
             begun = time.monotonic()
-            follower.load(read_records(snapshot), keys)
-            snapshot.close()
+            follower.load(keys)
             console.say(f"loaded the snapshot in {time.monotonic() - begun:.1f} s")
             switch.run()
         except BaseException as error:
-            link.close()
+            for feed in feeds:
+                feed.disconnect()
             with contextlib.suppress(ImportFailedError):
                 switch.unpause()
             if not isinstance(error, ClusterLostError):
                 self._release(mirror)
             raise
         self.holds_deadlines = False
-
-    def _check_snapshot(self, snapshot: IO[bytes]) -> tuple[int, int]:
-        """Returns the number of keys, and the database in which the changes begin."""
-        auxiliary: dict[bytes, bytes] = {}
-        snapshot.seek(0)
-        keys = check(
-            read_records(snapshot, auxiliary), self._target, self._omissions, self._console
-        )
-        snapshot.seek(0)
-        return keys, max(0, int(auxiliary.get(b"repl-stream-db", 0)))
 
     def _release(self, mirror: Mirror) -> None:
         """Restores the true deadlines, unless the cluster fails or the operator interrupts."""
