@@ -509,3 +509,16 @@ def test_only_some_logins_wait_after_wrong_passwords(secure):
     replies = [each("AUTH old", wait=0) for each in outdated]
     assert replies == [[]] * MAX_WAITING_UNAUTHENTICATED + [["TRYAGAIN"]]
     assert Talk(secure, secure.leader)("AUTH secret", wait=0) == [b"OK"]
+
+
+def test_users_of_valkey_are_accepted_unless_limited_to_databases():
+    cluster = Cluster(1)
+    client = cluster.run_until_led().connect()
+    listed = "on ~* alldbs +@all -commandlog|get -script|show (~a resetchannels alldbs -@all +get)"
+    client.send("ACL", "SETUSER", "app", *listed.split())
+    for rule in ("db=0,1", "resetdbs", "(~a DB=0 +get)"):
+        client.send("ACL", "SETUSER", "app", rule)
+    cluster.settle()
+    accepted, *refused = client.take_replies()
+    assert accepted == b"OK"
+    assert [str(reply).count("for single databases") for reply in refused] == [1, 1, 1]

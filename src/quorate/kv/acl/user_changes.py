@@ -65,8 +65,23 @@ def prepare_rules(arguments: list[bytes]) -> list[bytes]:
     hashed = {b">": b"#", b"<": b"!"}
     return [
         hashed[rule[:1]] + hash_password(rule[1:]) if rule[:1] in hashed else rule
-        for rule in _join_selectors(iter(arguments))
+        for rule in map(_for_all_databases, _join_selectors(iter(arguments)))
     ]
+
+
+def _for_all_databases(rule: bytes) -> bytes:
+    """Removes Valkey's `alldbs`, which holds for every user, and refuses limits on databases."""
+    is_selector = rule.startswith(b"(")
+    words = rule[1:-1].split() if is_selector else [rule]
+    if any(word.lower().startswith((b"db=", b"resetdbs")) for word in words):
+        raise CommandError(
+            f"Error in ACL SETUSER modifier '{_shown_rule(rule)}': Syntax error. Quorate has no "
+            "permissions for single databases: use key patterns instead"
+        )
+    kept = [word for word in words if word.lower() != b"alldbs"]
+    if len(kept) == len(words):
+        return rule
+    return b"(%s)" % b" ".join(kept) if is_selector else b""
 
 
 def _join_selectors(arguments: Iterator[bytes]) -> Iterator[bytes]:

@@ -5,7 +5,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Definition
 from quorate.node.parsing.definition import admission_of
-from quorate.node.parsing.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.parsing.missing_commands import LATER_NAMES, MISSING_COMMANDS, MISSING_SUBCOMMANDS
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.parsing.table import CommandTable
 from quorate.node.traits import Trait
@@ -37,8 +37,10 @@ def check_permission(user: User, command: Definition, arguments: Arguments, pars
 
 
 def check_name(table: CommandTable, rule: str) -> None:
-    """Raises `RuleError` if a rule such as `+get` names no command of Quorate or Redis."""
+    """Raises `RuleError` if a rule such as `+get` names no command of Quorate, Redis or Valkey."""
     name, *parts = rule[1:].split("|")
+    if name in LATER_NAMES or rule[1:] in LATER_NAMES:
+        return
     command = table.commands.get(name.upper().encode())
     if command is None:
         if name not in MISSING_COMMANDS:
