@@ -117,6 +117,16 @@ def test_damaged_backup_leaves_the_old_file(quorate, backup, tmp_path):
     assert sorted(tmp_path.iterdir()) == [damaged, path]
 
 
+def test_only_standard_output_needs_a_temporary_folder(quorate, servers, tmp_path, monkeypatch):
+    def no_folder():  # root can write anywhere, so the absence of a folder cannot be set up
+        raise FileNotFoundError
+
+    monkeypatch.setattr("tempfile.gettempdir", no_folder)
+    assert "set TMPDIR" in error_of(quorate("export", servers))
+    assert quorate("export", tmp_path / "data.jsonl", servers).returncode == 0
+    assert [path.name for path in tmp_path.iterdir()] == ["data.jsonl"]
+
+
 def test_termination_leaves_no_file(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(HANG_S)

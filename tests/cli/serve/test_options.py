@@ -116,6 +116,8 @@ def test_members_from_the_environment(config_file, monkeypatch):
         ("id = ", "is not TOML: Invalid value"),
         ("id =\u00a01", r"is not TOML: .*\. Line 1 contains a no-break space: replace it"),
         ("\ndata_dir = \u201cd\u201d", r"\. Line 2 contains a left double quotation mark: repl"),
+        ("port 6379\nappendonly yes\n", "is not TOML: it is a configuration file of Redis"),
+        ("$ANSIBLE_VAULT;1.1;AES256\n", "is not TOML: it is encrypted with Ansible Vault"),
         # These caused tracebacks: tomllib passes on errors of Python's own parsers.
         ("id = " + "1" * 5000, "is not TOML: Exceeds the limit"),
         ("id = " + "[" * 100_000, "is not TOML: maximum recursion depth"),

@@ -1,5 +1,6 @@
 """`quorate check` as a command."""
 
+import gzip
 import json
 import os
 
@@ -149,3 +150,16 @@ def test_line_in_other_encoding_is_named(quorate, tmp_path):
     assert (ended.returncode, ended.stdout) == (2, b"")
     assert f"{path}, line 4: byte 0xE9 at column ".encode() in ended.stderr
     assert b"is not UTF-8, the encoding of this file: save it as UTF-8" in ended.stderr
+
+
+def test_compressed_history_is_read(quorate):
+    data = gzip.compress(line("get", "", 1, 2).encode())
+    assert quorate("check", "-", stdin=data).returncode == 0
+    ended = quorate("check", "-", stdin=data[:-3])
+    assert ended.returncode == 2
+    assert "its gzip data is damaged" in running.error_of(ended)
+
+
+def test_other_file_is_named(quorate):
+    error = running.error_of(quorate("check", "-", stdin=b"REDIS0011\xfa\x09"))
+    assert error.endswith("it is an RDB file of Redis: `quorate import` reads it")

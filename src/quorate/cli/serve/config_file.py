@@ -12,7 +12,9 @@ import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.runtime.files.text_files import TextError, read_text
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.text_files import TextError, text_lines
+from quorate.runtime.files.unpacking import Unpacked, UnpackError, unpacked
 
 _TYPOGRAPHIC = "\u00a0\u2018\u2019\u201c\u201d"
 """A space and quotes that look like plain ones, as in text pasted from a web page."""
@@ -74,10 +76,9 @@ def load_config_file(path: Path) -> ConfigFile:
     Raises:
         CommandFailure: the file cannot be read (status 1), or is not valid (status 2).
     """
-    text = ""
     try:
-        text = read_text(path)
-        return msgspec.convert(tomllib.loads(text), ConfigFile)
+        with path.open("rb") as file, unpacked(file) as content:
+            return msgspec.convert(_parse(content, path), ConfigFile)
     except OSError as error:
         raise CommandFailure(
             f"cannot read the configuration file {path}: {error.strerror}"
@@ -88,15 +89,28 @@ def load_config_file(path: Path) -> ConfigFile:
             f"the configuration file {path} is not valid: {error}. The valid keys are {keys}",
             ExitStatus.USAGE,
         ) from error
-    except TextError as error:
+    except UnpackError as error:
         raise CommandFailure(
-            f"cannot read the configuration file {path}, {error}", ExitStatus.USAGE
+            f"cannot read the configuration file {path}: {error}", ExitStatus.USAGE
         ) from error
+
+
+def _parse(content: Unpacked, path: Path) -> dict[str, object]:
+    text = ""
+    try:
+        text = "\n".join(text_lines(content.stream))
+        return tomllib.loads(text)
+    except UnpackError:
+        raise
     except (ValueError, RecursionError) as error:  # from Python's own parsers, which tomllib uses
-        raise CommandFailure(
-            f"the configuration file {path} is not TOML: {error}{_typographic_character(text)}",
-            ExitStatus.USAGE,
-        ) from error
+        problem = f"the configuration file {path} is not TOML: "
+        if content.kind not in {FileKind.TEXT, FileKind.WIDE_TEXT}:
+            problem += f"it is {content.describe()}"
+        elif isinstance(error, TextError):
+            problem = f"cannot read the configuration file {path}, {error}"
+        else:
+            problem += f"{error}{_typographic_character(text)}"
+        raise CommandFailure(problem, ExitStatus.USAGE) from error
 
 
 def _typographic_character(text: str) -> str:

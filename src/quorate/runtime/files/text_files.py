@@ -8,7 +8,7 @@ import codecs
 import io
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
@@ -46,7 +46,7 @@ def read_text(path: Path) -> str:
         return "\n".join(text_lines(file))
 
 
-def text_lines(file: BinaryIO) -> Iterator[str]:
+def text_lines(file: IO[bytes]) -> Iterator[str]:
     """Returns the lines of an open file, without their line endings.
 
     Raises:
@@ -65,7 +65,7 @@ def text_lines(file: BinaryIO) -> Iterator[str]:
         yield line.removesuffix(_CTRL_Z)
 
 
-def _split(file: BinaryIO) -> Iterator[str]:
+def _split(file: IO[bytes]) -> Iterator[str]:
     chunk = file.read(4)
     # Bytes that are not UTF-8 become surrogates, so that `text_lines` can name their line.
     encoding = encoding_of(chunk)

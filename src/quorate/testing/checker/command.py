@@ -12,6 +12,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Seconds
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.files.text_files import TextError, text_lines
+from quorate.runtime.files.unpacking import Unpacked, UnpackError, unpacked
 from quorate.testing import checker
 from quorate.testing.checker.explanation import describe, explain, quote
 from quorate.testing.checker.history import Operation
@@ -45,8 +46,9 @@ _MAX_LISTED = 8
 def check(ctx: click.Context, history: str, html: str | None, timeout: float) -> None:
     """Decides whether a recorded history is linearizable.
 
-    docs/checker.md describes the format; `-` is standard input. The exit status is 0 if the history
-    is linearizable, 1 if not, and 2 if it is empty, cannot be read or was not decided in time.
+    docs/checker.md describes the format; `-` is standard input, and the file may be compressed. The
+    exit status is 0 if the history is linearizable, 1 if not, and 2 if it is empty, cannot be read
+    or was not decided in time.
     """
     operations = _read(history)
     deadline = monotonic_us() + int(timeout * 1_000_000)
@@ -69,13 +71,9 @@ def _read(history: str) -> list[Operation]:
     try:
         with contextlib.ExitStack() as stack:
             file = sys.stdin.buffer if history == "-" else stack.enter_context(_open(history))
-            operations = list(read_history(text_lines(file)))
-    except TextError as error:
-        raise CommandFailure(f"{history}, {error}", ExitStatus.USAGE) from error
-    except HistoryFormatError as error:
-        raise CommandFailure(
-            f"{history}, {error}; docs/checker.md describes the format", ExitStatus.USAGE
-        ) from error
+            operations = _parse(stack.enter_context(unpacked(file)), history)
+    except UnpackError as error:
+        raise CommandFailure(f"cannot read {history}: {error}", ExitStatus.USAGE) from error
     except OSError as error:
         raise CommandFailure(
             f"cannot read {history}: {error.strerror}; name a file of JSON lines, or - for "
@@ -89,6 +87,17 @@ def _read(history: str) -> list[Operation]:
             ExitStatus.USAGE,
         )
     return operations
+
+
+def _parse(content: Unpacked, history: str) -> list[Operation]:
+    try:
+        return list(read_history(text_lines(content.stream)))
+    except (TextError, HistoryFormatError) as error:
+        hint = "" if isinstance(error, TextError) else "; docs/checker.md describes the format"
+        problem = f"{history}, {error}{hint}"
+        if not content.kind.is_text:
+            problem = f"{history} is no history in JSON Lines; it is {content.describe()}"
+        raise CommandFailure(problem, ExitStatus.USAGE) from error
 
 
 def _open(history: str) -> BinaryIO:

@@ -11,6 +11,7 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.client.connection.ask import NoAnswerError
 from quorate.client.drivers.notices import silence_notices
+from quorate.runtime.files.temporary import temporary_folder
 from quorate.server.process.background_output import write_output_in_background
 from quorate.testing.demo.display import Display, PlainDisplay
 from quorate.testing.demo.steps import MIN_APPENDS, Demo, DemoFailedError, DemoResult
@@ -29,7 +30,9 @@ def demo(ctx: click.Context) -> None:
     write_output_in_background(exit_flush_s=None)
     silence_notices()
     try:
-        with tempfile.TemporaryDirectory(prefix="quorate-demo-") as directory:
+        with tempfile.TemporaryDirectory(
+            prefix="quorate-demo-", dir=temporary_folder()
+        ) as directory:
             result = asyncio.run(_run(Path(directory), _display()))
     except (DemoFailedError, LocalClusterError, NoAnswerError) as error:
         raise CommandFailure(f"the demo has failed: {error}") from error

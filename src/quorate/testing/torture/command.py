@@ -15,6 +15,7 @@ import uvloop
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
 from quorate.client.drivers.notices import silence_notices
+from quorate.runtime.files.temporary import temporary_folder
 from quorate.server.process.background_output import write_output_in_background
 from quorate.testing.checker.page import render as render_history
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
@@ -70,7 +71,8 @@ def torture(
         seconds=seconds,
         nodes=nodes,
         seed=secrets.randbelow(1_000_000) if seed is None else seed,
-        directory=directory or Path(tempfile.mkdtemp(prefix="quorate-torture-")),
+        directory=directory
+        or Path(tempfile.mkdtemp(prefix="quorate-torture-", dir=temporary_folder())),
     )
     # In UTC, as the times in the servers' logs.
     started = f"{datetime.now(UTC):%H:%M:%S.%f}"[:-3]
