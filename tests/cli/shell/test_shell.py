@@ -10,6 +10,11 @@ from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of
 
+from quorate.cli.shell.connection import ShellConnection
+from quorate.cli.shell.help import Help
+from quorate.cli.shell.keys import MAX_KEYS, complete_key
+from quorate.client.connection.access import ANONYMOUS
+
 pytestmark = pytest.mark.processes
 
 
@@ -60,6 +65,27 @@ def test_texts_are_shown_without_quotes(servers):
     lines = ended.stdout.decode().splitlines()
     assert lines[0] == "# Server"
     assert lines[-1].startswith("id=")
+
+
+def test_places_of_keys(cluster):
+    with ShellConnection(cluster.servers[0], ANONYMOUS) as connection:
+        known = Help(connection.call(b"COMMAND", b"DOCS"))
+    for line in ("get", "DEL a b", "MSET a 1", "RENAME a", "SORT a STORE", "XREAD STREAMS"):
+        assert known.expects_key(line.split()), line
+    for line in ("", "GET a", "SET a", "MSET a", "ECHO", "HELP", "XREAD", "NOTHING"):
+        assert not known.expects_key(line.split()), line
+
+
+def test_completion_of_keys(cluster):
+    with ShellConnection(cluster.servers[0], ANONYMOUS) as connection:
+        many = [word for n in range(MAX_KEYS + 1) for word in (b"many:%d" % n, b"")]
+        connection.require(b"MSET", b"tab[1]", b"", b"tab1", b"", b"tab \xff", b"", *many)
+        assert complete_key(connection, "tab[") == ["tab[1]"]
+        assert complete_key(connection, "tab") == [r'"tab\x20\xff"', "tab1", "tab[1]"]
+        assert complete_key(connection, r'"tab\x2') == [r'"tab\x20\xff"']
+        assert complete_key(connection, "tab2") == []
+        first, *others = complete_key(connection, "ma")
+        assert (first, len(others)) == ("ma", MAX_KEYS)  # so that nothing is inserted
 
 
 def test_a_peer_address_is_recognized(cluster):
@@ -162,9 +188,20 @@ def test_a_terminal(terminal):
     terminal.type("SET typed yes KEEP\t\n")
     terminal.wait_for("KEEPTTL")
     terminal.wait_for("OK")
+    terminal.type("QUORATE.STATUS\n")
+    terminal.wait_for('\n  "role": ')
+    terminal.type("status\n")
+    terminal.wait_for("ROLE")
+    terminal.type("clear\n")
+    terminal.wait_for("\x1b[2J")
     terminal.type("SELECT 2\n")
     terminal.wait_for("[2]> ")
+    terminal.type("SET 'two words' yes\n")
+    terminal.wait_for("OK")
     terminal.type("MULTI\n")
+    terminal.wait_for("(transaction)> ")
+    terminal.type("MSET 'a b' c tw\t\n")
+    terminal.wait_for('"two\\x20words" ')
     terminal.wait_for("(transaction)> ")
     terminal.type("\x04")  # Ctrl-D ends the shell
     assert terminal.wait() == 0

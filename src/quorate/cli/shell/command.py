@@ -1,7 +1,7 @@
 """`quorate shell`: sends what people type to a cluster, and shows the replies.
 
-With a terminal it has a prompt and completes commands. Otherwise it reads one command from each
-line, for scripts.
+With a terminal it has a prompt and completes commands and keys. Otherwise it reads one command
+from each line, for scripts.
 """
 
 import contextlib
@@ -12,6 +12,7 @@ import sys
 from collections.abc import Sequence
 
 import click
+import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
@@ -19,6 +20,7 @@ from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.shell.connection import ShellConnection, ShellReply
 from quorate.cli.shell.editing import line_editor
 from quorate.cli.shell.help import Help
+from quorate.cli.shell.keys import complete_key
 from quorate.cli.shell.session import NoServerError, ShellSession, UnansweredError
 from quorate.cli.shell.shapes import Shapes
 from quorate.cli.shell.text import escape, format_reply, format_text, split_line
@@ -32,6 +34,9 @@ _returns_text = re.compile(
     re.IGNORECASE,
 ).match
 """Matches the commands that return a text, which is shown without quotes."""
+_returns_json = re.compile(rb"(QUORATE\.ASK \d+ )?QUORATE\.STATUS$", re.IGNORECASE).match
+_ANSWER_TIMEOUT_S = 2.0
+"""How long a node may take to answer `status`, or a query for help or completion."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 """Commands after which a node sends messages until the connection ends."""
 _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
@@ -43,9 +48,9 @@ _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
 def shell(servers: tuple[str, ...], access: Access) -> int:
     """Opens a prompt for commands such as GET greeting.
 
-    `help` lists the commands, Tab completes them, and Ctrl-D ends the shell. Without a terminal,
-    each line of standard input is a command. The exit status is then 1 if a command failed, and 4
-    if the outcome of a write is unknown.
+    `help` lists the commands, `status` shows the nodes, Tab completes commands and keys, and Ctrl-D
+    ends the shell. Without a terminal, each line of standard input is a command. The exit status is
+    then 1 if a command failed, and 4 if the outcome of a write is unknown.
     """
     if sys.stdin is None:
         raise CommandFailure("there are no commands to read: standard input is closed")
@@ -129,6 +134,10 @@ class _Shell:
                 raise EOFError
             case [b"HELP", *_]:
                 self._show_help(words[1:])
+            case [b"CLEAR"]:
+                click.clear()
+            case [b"STATUS"]:
+                self._show_status()
             case [b"CLIENT", b"REPLY", b"OFF" | b"SKIP"]:
                 self._fail("CLIENT REPLY was not sent: the shell waits for every reply")
             case [b"CLIENT", b"TRACKING", b"ON", *_]:
@@ -145,7 +154,11 @@ class _Shell:
         try:
             reply = self._shapes.arrange(words, self._session.execute(words))
             self._command = b""
-            self._show(reply, is_text=_returns_text(b" ".join(words)) is not None)
+            line = b" ".join(words)
+            if isinstance(reply, bytes) and _returns_json(line) and sys.stdout.isatty():
+                self._show(msgspec.json.format(reply), is_text=True)  # scripts get one line
+            else:
+                self._show(reply, is_text=_returns_text(line) is not None)
             if name in _SUBSCRIPTIONS and not isinstance(reply, ErrorReply):
                 self._show_messages()
             elif name in _UNSUBSCRIPTIONS and isinstance(reply, list):
@@ -182,6 +195,14 @@ class _Shell:
                 return
             self._show(message)
 
+    def _show_status(self) -> None:
+        from quorate.cli.cluster.status import show_status  # noqa: PLC0415 - it is slow to import
+
+        try:
+            show_status(self._session.servers, self._session.access, _ANSWER_TIMEOUT_S)
+        except CommandFailure as failure:
+            self._fail(failure)
+
     def _show_help(self, names: Sequence[bytes]) -> None:
         try:
             known = self._load_help()
@@ -199,15 +220,26 @@ class _Shell:
 
     def _complete(self, before: Sequence[str], word: str) -> list[str]:
         try:
-            return self._load_help().complete(before, word)
+            known = self._load_help()
+            if not known.expects_key(before):
+                return known.complete(before, word)
+            with self._second_connection() as connection:
+                connection.require(b"SELECT", b"%d" % self._session.database)
+                keys = complete_key(connection, word)
+            # An option may follow a list of keys.
+            return keys or (known.complete(before, word) if word and before[1:] else [])
         except (OSError, ProtocolError, NoServerError):
             return []
 
+    def _second_connection(self) -> ShellConnection:
+        """Connects to the session's node again: its own connection may be in a transaction."""
+        session = self._session
+        session.connect()
+        return ShellConnection(session.server, session.access, timeout_s=_ANSWER_TIMEOUT_S)
+
     def _load_help(self) -> Help:
-        """Loads the help on a new connection, because the session's may be in a transaction."""
         if self._help is None:
-            self._session.connect()
-            with ShellConnection(self._session.server, self._session.access) as connection:
+            with self._second_connection() as connection:
                 docs = connection.call(b"COMMAND", b"DOCS")
             if access_error_of(docs) is not None:
                 raise PermissionError(str(docs))

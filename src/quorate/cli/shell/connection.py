@@ -41,6 +41,7 @@ class ShellConnection:
     Args:
         server: `HOST:PORT`.
         access: TLS and the login.
+        timeout_s: how long the node may be silent in a call; by default without a limit.
 
     Attributes:
         needs_login: the node has refused the greeting, and waits for `AUTH`.
@@ -50,7 +51,7 @@ class ShellConnection:
         ProtocolError: another program answers there.
     """
 
-    def __init__(self, server: str, access: Access) -> None:
+    def __init__(self, server: str, access: Access, *, timeout_s: float | None = None) -> None:
         connected = connect_blocking(parse_address(server), timeout_s=_CONNECT_TIMEOUT_S)
         self._connection = BlockingConnection(connected, server, access.tls, reply_parser())
         self._connection.timeout_s = _CONNECT_TIMEOUT_S
@@ -70,7 +71,7 @@ class ShellConnection:
             self.close()
             raise PermissionError(str(greeting))
         self.needs_login = access_error_of(greeting) is AuthenticationError
-        self._connection.timeout_s = None  # a command has no timeout
+        self._connection.timeout_s = timeout_s
 
     def call(self, *words: bytes) -> ShellReply:
         """Sends a command and returns its reply.

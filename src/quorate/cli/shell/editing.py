@@ -16,6 +16,9 @@ _may_hold_password = re.compile(
 ).match
 
 
+_words = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\S)+""").findall
+
+
 def line_editor(complete: Complete) -> Callable[[str], str]:
     """Returns a function like `input`, with history and completion if Python has readline."""
     sys.stdin.reconfigure(errors="surrogateescape")  # type: ignore[union-attr]  # a terminal
@@ -29,7 +32,7 @@ def line_editor(complete: Complete) -> Callable[[str], str]:
         """Is called with 0, 1, ... until it returns None."""
         if position == 0:
             before = readline.get_line_buffer()[: readline.get_begidx()]
-            found[:] = complete(before.split(), word)
+            found[:] = complete(_words(before), word)
             if len(found) == 1:
                 found[0] += " "
         return found[position] if position < len(found) else None

@@ -11,6 +11,13 @@ from quorate.cli.shell.text import escape
 from quorate.protocol.replies import SimpleString
 from quorate.wire.errors import ProtocolError
 
+_OWN_COMMANDS = {
+    "CLEAR": "Clears the screen.",
+    "EXIT": "Ends the shell, as Ctrl-D does.",
+    "HELP": "Lists the commands, or shows the arguments of the ones named.",
+    "STATUS": "Shows the state of the nodes, as `quorate status` does.",
+}
+
 
 class _Argument(msgspec.Struct):
     """An argument as `COMMAND DOCS` describes it."""
@@ -43,7 +50,8 @@ class Help:
             described = msgspec.convert(_to_text(docs), dict[str, _Command])
         except msgspec.ValidationError as error:
             raise ProtocolError("it does not describe its commands") from error
-        self._commands = {name.upper(): command for name, command in sorted(described.items())}
+        described |= {name: _Command(text, "shell") for name, text in _OWN_COMMANDS.items()}
+        self._commands = {name.upper(): described[name] for name in sorted(described)}
 
     def overview(self) -> list[str]:
         """Returns lines with the names of all commands, by group."""
@@ -66,12 +74,45 @@ class Help:
             before: the words before it.
             word: its first characters.
         """
-        candidates = ["HELP", *self._commands]
+        candidates = list(self._commands)
         if before and before[0].upper() != "HELP":
             command = self._commands.get(before[0].upper(), _Command())
             candidates = list(dict.fromkeys(_tokens(command.arguments)))
         found = [each for each in candidates if each.startswith(word.upper())]
         return [each.lower() for each in found] if word.islower() else found
+
+    def expects_key(self, before: Sequence[str]) -> bool:
+        """Whether a key may follow these words."""
+        command = self._commands.get(before[0].upper()) if before else None
+        if command is None:
+            return False
+        typed = [word.upper() for word in before[1:]]
+        return _is_key_at(command.arguments, len(typed)) or _follows_token(command.arguments, typed)
+
+
+def _is_key_at(arguments: Sequence[_Argument], position: int) -> bool:
+    """Whether the word at a position is a key, as far as the arguments have fixed places."""
+    for argument in arguments:
+        if argument.token or "optional" in argument.flags:
+            return False
+        parts = argument.arguments if argument.type == "block" else [argument]
+        if position < len(parts) or "multiple" in argument.flags:
+            return parts[position % len(parts)].type == "key"
+        position -= len(parts)
+    return False
+
+
+def _follows_token(arguments: Sequence[_Argument], typed: Sequence[str]) -> bool:
+    """Whether a key follows a token among the typed words, such as `STORE` or `STREAMS`."""
+    for argument in arguments:
+        if argument.token in typed:
+            position = len(typed) - typed.index(argument.token) - 1
+            bare = _Argument(argument.name, argument.type)
+            if _is_key_at(argument.arguments or [bare], position):
+                return True
+        if _follows_token(argument.arguments, typed):
+            return True
+    return False
 
 
 def _to_text(reply: ShellReply) -> Any:  # noqa: ANN401 - msgspec checks the types

@@ -12,6 +12,7 @@ from quorate.admin.access_advice import with_advice
 from quorate.cli.shell.connection import ShellConnection, ShellReply
 from quorate.cli.shell.text import escape
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.core.causes import advice_on
 from quorate.client.core.cluster_pin import ClusterPin
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, parse_identity_reply
@@ -49,6 +50,7 @@ class ShellSession:
 
     Attributes:
         access: TLS and the last login that has succeeded.
+        servers: the addresses that were given.
         server: the address of the node in use; empty if none can be reached.
         database: the database that was selected last.
         is_in_transaction: whether commands are queued for `EXEC`.
@@ -56,7 +58,8 @@ class ShellSession:
 
     def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
         self.access = access
-        self._servers = deque(servers)
+        self.servers = tuple(servers)
+        self._round = deque(servers)
         self._pin = ClusterPin()
         self._connection: ShellConnection | None = None
         self._repeatable = _ABOUT_THE_CONNECTION
@@ -86,7 +89,7 @@ class ShellSession:
             try:
                 reply = connection.call(*words)
             except (OSError, ProtocolError) as error:
-                self._servers.rotate(-1)
+                self._round.rotate(-1)
                 if name not in self._repeatable or self.is_in_transaction:
                     raise self.note_unanswered(name) from error
             else:
@@ -156,21 +159,21 @@ class ShellSession:
             self._connection.close()
             self._connection = None
             self._must_discard |= self.is_in_transaction or self._has_watched
-        failures = []
-        for _ in range(len(self._servers)):
-            server = self._servers[0]
+        failures: dict[str, str] = {}
+        for _ in range(len(self._round)):
+            server = self._round[0]
             try:
                 self._connection = self._prepared_connection(server, login or self.access)
             except (OSError, ProtocolError) as error:
                 reason = tls_problem(error) or getattr(error, "strerror", None) or str(error)
-                failures.append(f"{server}: {reason}")
-                self._servers.rotate(-1)
+                failures[server] = reason
+                self._round.rotate(-1)
             else:
                 self.server = server
                 self.access = login or self.access
                 return self._connection
         self.server = ""
-        raise NoServerError(with_advice(f"no server can be reached: {'; '.join(failures)}"))
+        raise NoServerError(_unreachable(failures))
 
     def _prepared_connection(self, server: str, access: Access) -> ShellConnection:
         """Connects, and restores the database and the transaction of the last connection."""
@@ -220,6 +223,15 @@ class ShellSession:
 
     def _end_transaction(self) -> None:
         self.is_in_transaction = self._has_watched = self._must_discard = False
+
+
+def _unreachable(failures: dict[str, str]) -> str:
+    reasons = "; ".join(f"{server}: {reason}" for server, reason in failures.items())
+    text = f"no server can be reached: {reasons}"
+    if (advised := with_advice(text)) != text:
+        return advised
+    advice = advice_on(failures)
+    return text if not advice or "(--client)" in text else f"{text}. {advice}"
 
 
 def _names_of_reads(descriptions: list[ShellReply]) -> Iterator[bytes]:

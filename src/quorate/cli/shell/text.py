@@ -93,6 +93,14 @@ def format_reply(reply: ShellReply) -> list[str]:
             return _number([format_reply(element) for element in reply]) or ["(empty array)"]
 
 
+def as_word(value: bytes, *, is_quoted: bool) -> str:
+    """Returns a word without blanks that `split_line` reads as this value; quoted if need be."""
+    text = _decode(value)
+    escaped = _printable(text, _QUOTED | {" ": r"\x20"})
+    is_plain = text and escaped == text and "'" not in text
+    return text if is_plain and not is_quoted else f'"{escaped}"'
+
+
 def format_text(text: bytes) -> list[str]:
     """Returns the lines of a text that was written for people, such as the reply to `INFO`."""
     return [escape(line) for line in re.split(rb"\r?\n", text.rstrip())]
