@@ -159,9 +159,8 @@ def test_an_unanswered_write_is_unknown(silent_server):
 @pytest.mark.parametrize(
     "arguments",
     [
-        ("get", "--servers=nonsense", "k"),
+        ("get", "--servers=a:nonsense", "k"),
         ("get", "--servers=", "k"),
-        ("get", "k"),
         ("put", "--servers=127.0.0.1:1", "k"),
         ("get", "--servers=127.0.0.1:1", "--timeout=-1", "k"),
         ("put", "--servers=127.0.0.1:1", "--ttl=0", "k", "v"),

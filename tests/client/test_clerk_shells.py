@@ -221,7 +221,7 @@ def test_calls_after_close_are_refused(cluster, make_clerk):
 
 
 @pytest.mark.parametrize("kind", [Clerk, AsyncClerk])
-@pytest.mark.parametrize("servers", ["", "localhost", "::1:7001", ["127.0.0.1:0"]])
+@pytest.mark.parametrize("servers", ["", "localhost:x", "::1:7001", ["127.0.0.1:0"]])
 def test_bad_address_is_refused(kind, servers):
     with pytest.raises(ValueError, match=r"HOST:PORT|write \[::1\]:7001"):
         kind(servers)

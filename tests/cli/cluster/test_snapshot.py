@@ -37,7 +37,7 @@ def test_an_unreachable_node_stops_no_other(cluster):
     assert ended.stdout.startswith(b"node 1: snapshot up to index ")
 
 
-@pytest.mark.parametrize("arguments", [(), ("--servers=x",), ("--servers=a:1", "--timeout=0")])
+@pytest.mark.parametrize("arguments", [("--servers=a:x",), ("--servers=a:1", "--timeout=0")])
 def test_usage_errors(arguments):
     ended = quorate("snapshot", *arguments)
     assert ended.returncode == 2
