@@ -2,7 +2,7 @@
 
 import contextlib
 
-from quorate.archive.object_store import ArchiveError, StoredObject
+from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
 from quorate.storage.readables import ReadableBytes
@@ -52,7 +52,7 @@ class MemoryStore:
     def open(self, name):
         data = self.read(name)
         if data is None:
-            raise ArchiveError(f"cannot read {self.location(name)}: it does not exist")
+            raise NoSuchObjectError(f"cannot read {self.location(name)}: it does not exist")
         yield ReadableBytes(data)
 
     def remove(self, names):

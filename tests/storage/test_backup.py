@@ -120,7 +120,7 @@ def header(**fields):
 
 
 OTHER_FILES = {
-    "gzip": (gzip.compress(WHOLE), "with gunzip"),
+    "gzip": (gzip.compress(WHOLE), "is no backup"),
     "random": (random.Random(1).randbytes(5000), "is no backup"),
     "zeros": (bytes(5000), "is no backup"),
     "rdb": (b"REDIS0011" * 100, "is no backup"),

@@ -13,7 +13,7 @@ import msgspec
 
 from quorate.archive import names
 from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
-from quorate.archive.errors import DamageError, LaterReleaseError, reading
+from quorate.archive.errors import DamageError, LaterReleaseError, NoArchiveError, reading
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
 from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents, decode_piece, encode_piece
@@ -197,7 +197,7 @@ def find_archive(store: ObjectStore) -> Archive:
             f"{store.location('')} has the archives of several clusters: give one of {choices}"
         )
     if not found:
-        raise ArchiveError(
+        raise NoArchiveError(
             f"there is no archive in {store.location('')}: give the location that the nodes have "
             "as --archive (`quorate status` shows it), or a file of `quorate backup`"
         )

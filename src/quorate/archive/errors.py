@@ -12,6 +12,10 @@ class DamageError(ArchiveError):
     """An object is not what was written. Other objects may hold the same entries."""
 
 
+class NoArchiveError(ArchiveError):
+    """A location holds no archive."""
+
+
 class NoSuchPointInTimeError(ArchiveError):
     """The archive lacks the requested point in time; the message names the nearest ones."""
 

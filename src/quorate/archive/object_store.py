@@ -18,6 +18,10 @@ class ArchiveError(Exception):
     """An archive cannot be read or written; the message names the place, and says what to do."""
 
 
+class NoSuchObjectError(ArchiveError):
+    """The object that was to be opened does not exist."""
+
+
 class StoredObject(NamedTuple):
     """The full name of an object, and its size in bytes."""
 
@@ -53,7 +57,11 @@ class ObjectStore(Protocol):
         ...
 
     def open(self, name: str) -> AbstractContextManager[Readable]:
-        """An object of any size. Reading it from front to back is quick, even in small steps."""
+        """An object of any size. Reading it from front to back is quick, even in small steps.
+
+        Raises:
+            NoSuchObjectError: there is none of this name.
+        """
         ...
 
     def remove(self, names: Sequence[str]) -> None:

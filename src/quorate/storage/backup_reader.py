@@ -20,19 +20,16 @@ MAX_FILES = 1000
 """The most files that a tar archive may hold; a backup has four."""
 MAX_SMALL_BYTES = 64 * 1024 * 1024
 """The size limit for anything that is read whole: a tar header, the identity, the users."""
-_COMPRESSIONS = {
-    b"\x1f\x8b": "gunzip",
-    b"BZh": "bunzip2",
-    b"\xfd7zXZ": "unxz",
-    b"\x28\xb5\x2f\xfd": "unzstd",
-    b"PK\x03\x04": "unzip",
-}
 _MALFORMED = (tarfile.TarError, ValueError, IndexError, OverflowError, RecursionError)
 """What `tarfile` raises for headers that make no sense."""
 
 
 class NoBackupError(StorageError):
     """A file is not a complete backup; the message says what to do."""
+
+
+class OtherTarError(NoBackupError):
+    """A file is not a backup, but may be a tar file of a data directory or of other data."""
 
 
 class BackupContents(NamedTuple):
@@ -59,8 +56,8 @@ def read_backup(file: Readable, location: str) -> BackupContents:
     parts = _parts(file, location)
     snapshots = [part for name, part in parts.items() if name.endswith(".snapshot")]
     logs = [part for name, part in parts.items() if name.endswith(".wal")]
-    if identity.FILE_NAME not in parts:
-        raise _cut_off(location) if snapshots or logs else _no_backup(location)
+    if identity.FILE_NAME not in parts:  # a backup begins with its snapshot
+        raise _cut_off(location) if _begins_with_snapshot(file) else _no_backup(location)
     try:
         found = identity.decode_identity(_content(parts[identity.FILE_NAME]), location)
         if users_file.FILE_NAME in parts:
@@ -71,7 +68,7 @@ def read_backup(file: Readable, location: str) -> BackupContents:
         raise _damaged(location, "the users do not match their checksum") from error
     # A node's own directory has a log too, which must not be left out silently.
     if not found.is_outdated or len(snapshots) > 1 or any(log.size > SECTOR_SIZE for log in logs):
-        raise NoBackupError(
+        raise OtherTarError(
             f"{location} is a copy of a node's data directory, not a file of `quorate backup`: "
             "unpack it, and use `quorate recover`"
         )
@@ -132,11 +129,15 @@ def _is_node_file(name: str) -> bool:
 
 def _check_member(member: tarfile.TarInfo, location: str, *, is_repeated: bool) -> None:
     if is_repeated:
-        raise NoBackupError(f"{location} holds the files of several backups or nodes: give one")
+        raise OtherTarError(f"{location} holds the files of several backups or nodes: give one")
     if member.issparse():
-        raise NoBackupError(
+        raise OtherTarError(
             f"{location} was packed with sparse files: unpack it, and pack it without --sparse"
         )
+
+
+def _begins_with_snapshot(file: Readable) -> bool:
+    return file.read_at(0, tarfile.LENGTH_NAME).rstrip(b"\0").endswith(b".snapshot")
 
 
 def _content(part: Readable) -> bytes:
@@ -146,10 +147,6 @@ def _content(part: Readable) -> bytes:
 def _no_archive(file: Readable, location: str) -> NoBackupError:
     if not file.size:
         return NoBackupError(f"{location} is empty: copy it again, or take another backup")
-    beginning = file.read_at(0, 8)
-    for magic, program in _COMPRESSIONS.items():
-        if beginning.startswith(magic):
-            return NoBackupError(f"{location} is compressed: unpack it first, with {program}")
     return _no_backup(location)
 
 
@@ -164,4 +161,4 @@ def _damaged(location: str, reason: str) -> NoBackupError:
 
 
 def _no_backup(location: str) -> NoBackupError:
-    return NoBackupError(f"{location} is no backup of Quorate: give a file of `quorate backup`")
+    return OtherTarError(f"{location} is no backup of Quorate: give a file of `quorate backup`")

@@ -12,7 +12,7 @@ from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.verification import verify_archive
 from quorate.client.clerk.blocking import Clerk
-from quorate.runtime.files.local_file import open_local_file
+from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.stores.location import open_store
 
 MAX_TIME_ERROR_MS = 1000
@@ -117,8 +117,8 @@ class Audit:
             self.problems.append(f"{moment} was not restored: {ended.stderr.strip()}")
             return None
         (path,) = machine.data_dir.glob("*.snapshot")
-        with open_local_file(path) as file:
-            replay = Replay.of_snapshot(file, str(path))
+        with path.open("rb") as file:
+            replay = Replay.of_snapshot(LocalFile(file.fileno()), str(path))
         digest = replay.machine.digest().hex()
         if f"digest: {digest}\n" not in ended.stdout:
             self.problems.append(f"the snapshot of {moment} does not have the printed digest")

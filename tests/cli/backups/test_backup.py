@@ -11,6 +11,7 @@ import subprocess
 import threading
 
 import pytest
+from tests.archive.stores.s3_server import bucket, minio
 from tests.cli.in_process import quorate
 from tests.cli.relay import relay
 from tests.server.web.site import port_of, running_cluster
@@ -23,6 +24,8 @@ from quorate.cli.backups.download import download_backup
 from quorate.cli.common.output_file import OutputFile
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
+
+__all__ = ["bucket", "minio"]
 
 pytestmark = pytest.mark.processes
 
@@ -110,12 +113,30 @@ def test_places_that_cannot_be_written(server, tmp_path):
     assert {each.name for each in tmp_path.iterdir()} == {"pipe", "file"}
 
 
+def test_pipe_gets_only_the_backup(server):
+    ended = quorate("backup", "-", "--servers", server)
+    assert values_in(ended.stdout, "k") == [VALUE]
+    assert ended.stderr.startswith(b"standard output: cluster ")
+    failed = quorate("backup", "-", "--servers", f"{LOOPBACK}:{free_ports(1)[0]}")
+    assert (failed.returncode, failed.stdout) == (ExitStatus.UNAVAILABLE, b"")
+
+
+@pytest.mark.long
+def test_bucket_takes_a_backup_and_gives_it_back(server, bucket):
+    named = f"{bucket.location}/b.tar"
+    assert quorate("backup", named, "--servers", server).returncode == 0
+    assert "--force to replace it" in error_of(quorate("backup", named, "--servers", server))
+    generated = quorate("backup", bucket.location, "--servers", server).stdout.split(b": ")[0]
+    for address in (named, generated.decode()):
+        assert b"data: 1 key" in quorate("verify", address).stdout
+
+
 def test_names_that_are_no_files(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name, text in {
         "": "the name is empty",
-        "-": "cannot go to standard output",
-        "s3://bucket/b.tar": "`quorate serve --archive`",
+        "gs://bucket/b.tar": "upload it with a pipe",
+        "s3://b.tar": "s3://BUCKET/NAME.tar",
         "missing/": "there is no folder missing/",
         "~/b.tar": "was not expanded",
         "b.tar.gz": "a plain tar file",

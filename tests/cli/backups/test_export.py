@@ -147,7 +147,7 @@ def test_termination_leaves_no_file(tmp_path):
         ("{} --from {}/other", 2, "is a folder"),
         ("{}/backup.tar", 2, "a backup to read is given with --from"),
         ("--from {}/other --db 16", 2, "--db"),
-        ("--from -", 2, "is not a file"),
+        ("--from -", 1, "standard input is empty"),
         ("--from {}/missing", 1, "does not exist"),
         ("--servers 127.0.0.1:1 --at 5", 2, "give that with --from"),
         ("--from {}/other", 1, "is no backup of Quorate"),

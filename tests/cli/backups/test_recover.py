@@ -1,14 +1,17 @@
 """`quorate recover`: without --force-new-cluster it changes nothing."""
 
+import msgspec
 import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import error_of
 
+from quorate.kv.acl.users import Users
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.store import Store
+from quorate.storage.users_file import save_users
 
 ME = NodeId(2)
 MEMBERS = tuple(Member(NodeId(node), f"h{node}:2", f"h{node}:1") for node in (1, 2, 3))
@@ -126,3 +129,15 @@ def test_a_running_node_is_refused(recover, data_dir):
         ended = recover(FORCE, *NEW_CLUSTER)
     assert ended.returncode == 1
     assert "is in use by another process" in error_of(ended)
+
+
+def test_cluster_with_a_password_is_started_with_tls(recover, data_dir):
+    with DirectoryDisk(data_dir) as disk:
+        closed = msgspec.structs.replace(Users().default, is_enabled=False)
+        save_users(disk, Users(default=closed, index=1))
+    ended = recover(FORCE, "--cluster-id=new", "--client=10.0.0.2:7001", "--peer=10.0.0.2:8001")
+    steps = dict(line.split(":", 1) for line in ended.stdout.decode().splitlines()[1:])
+    assert steps["certificates"].endswith("--cluster new --member 2=10.0.0.2:8001,10.0.0.2:7001")
+    assert steps["start it"].endswith(
+        ":8001 --tls-dir tls --admin-password-file tls/admin-password"
+    )

@@ -9,7 +9,7 @@ from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import WINDOW_US, DiskMeter
-from quorate.protocol.status import DiskStatus
+from quorate.protocol.status import ArchiveStatus, DiskStatus
 
 MIB = 2**20
 
@@ -139,3 +139,12 @@ def test_a_member_that_keeps_crashing_and_returns_at_once():
     assert [restart() for _ in range(6)] == [[]] * 4 + [["member-flapping"]] * 2
     cluster.run(600 * SECOND)
     assert restart() == []
+
+
+@pytest.mark.parametrize(("period_s", "is_behind"), [(1, True), (30, True), (60, False)])
+def test_archive_with_a_longer_period_may_lag_longer(period_s, is_behind):
+    archive = ArchiveStatus(
+        "s3://b", 1, 130_000, is_writer=False, trouble="", period_ms=period_s * 1000
+    )
+    status = replace(leader_status(3), archive=archive)
+    assert ("archive-behind" in lasting(status)) == is_behind

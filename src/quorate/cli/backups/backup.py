@@ -1,46 +1,71 @@
 """`quorate backup`: saves one consistent state of a running cluster in a file."""
 
+import contextlib
 import re
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
-from quorate.cli.backups.download import download_backup
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.archive.object_store import ArchiveError
+from quorate.cli.backups.buckets import (
+    BucketObject,
+    is_bucket,
+    open_patient_store,
+)
+from quorate.cli.backups.download import SavedBackup, download_backup
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.formatting import format_bytes
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
+from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.temporary import TemporaryFolderError, temporary_folder
 
 _COMPRESSED = (".gz", ".tgz", ".bz2", ".xz", ".zst", ".zip")
+_STANDARD_OUTPUT = ("-", "/dev/stdout")
+
+Download = Callable[[Path], SavedBackup]
 
 
-def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> Path:
+def _parse_file(_ctx: click.Context, _parameter: click.Parameter, text: str) -> str:
     if problem := _problem_with(text):
         raise click.BadParameter(problem)
-    return Path(text)
+    return text
 
 
 def _problem_with(text: str) -> str:
     """Returns why the text is not a valid name for a backup; empty if it is valid."""
     if not text:
         return "the name is empty"
-    if text == "-":
-        return "a backup is checked on the disk, so it cannot go to standard output: give a file"
-    if re.match(r"[a-z][a-z0-9+]*://", text, re.IGNORECASE):
-        return (
-            f"{text} is no local file: save the backup here and upload it, or let the nodes write "
-            "to a bucket with `quorate serve --archive`"
-        )
+    if text in _STANDARD_OUTPUT:
+        is_terminal = sys.stdout.isatty()
+        return "standard output is a terminal: add > FILE or a pipe" if is_terminal else ""
     if Path(text).is_dir():
         return ""
+    if text.lower().endswith(_COMPRESSED):
+        return (
+            "a backup is a plain tar file: let its name end with .tar, or compress it in a pipe, "
+            "as in `quorate backup - | gzip > FILE`"
+        )
+    return "" if is_bucket(text) else _problem_with_path(text)
+
+
+def _problem_with_path(text: str) -> str:
+    if re.match(r"[a-z][a-z0-9+]*://", text, re.IGNORECASE):
+        return (
+            f"{text} is no local file: give s3://BUCKET/FOLDER/, or upload it with a pipe from "
+            "`quorate backup -`"
+        )
     if text.startswith("~") and "/" in text and not Path(text).parent.exists():
         return f"the ~ in {text} was not expanded: write the full path"
-    if text.endswith("/"):
-        return f"there is no folder {text}: make it, or correct the path"
-    if text.lower().endswith(_COMPRESSED):
-        return "a backup is a plain tar file: let its name end with .tar, and compress it later"
-    return ""
+    return f"there is no folder {text}: make it, or correct the path" if text.endswith("/") else ""
 
 
 @click.command()
@@ -55,19 +80,74 @@ def _problem_with(text: str) -> str:
     help="Seconds to wait without progress, such as for a majority or for another backup to end.",
 )
 def backup(
-    file: Path, servers: tuple[str, ...], access: Access, timeout: float, *, force: bool
+    file: str, servers: tuple[str, ...], access: Access, timeout: float, *, force: bool
 ) -> None:
     """Saves one consistent state of the cluster in FILE.
 
     The backup has all keys and users, with every write that was acknowledged before the command
     began. The cluster keeps serving. If FILE is a folder, the backup is saved in it under a
-    generated name. `quorate restore` makes a new cluster from a backup.
+    generated name. FILE may also be - for standard output, s3://BUCKET/NAME.tar or
+    s3://BUCKET/FOLDER/; the backup is then checked in TMPDIR first. `quorate restore` makes a new
+    cluster from a backup.
 
     To restore any point in time, archive continuously with `quorate serve --archive`.
     """
-    with interrupted_by_signals():
-        saved = download_backup(servers, access, file, timeout_s=timeout, may_replace=force)
+    download = partial(download_backup, servers, access, timeout_s=timeout, may_replace=force)
+    path = Path(file)
+    is_stream = file in _STANDARD_OUTPUT or path.is_fifo() or path.is_char_device()
+    try:
+        with interrupted_by_signals():
+            if is_bucket(file):
+                place, saved = _save_in_bucket(download, file, may_replace=force)
+            elif is_stream:
+                place, saved = _send(download, file)
+            else:
+                saved = download(path)
+                place = click.format_filename(saved.path)
+    except (ArchiveError, TemporaryFolderError) as error:
+        raise CommandFailure(str(error)) from error
     click.echo(
-        f"{click.format_filename(saved.path)}: cluster {saved.cluster_id} up to index "
-        f"{saved.last_index}, {format_bytes(saved.size)}, from {saved.server}, checked"
+        f"{place}: cluster {saved.cluster_id} up to index {saved.last_index}, "
+        f"{format_bytes(saved.size)}, from {saved.server}, checked",
+        err=is_stream,
     )
+
+
+@contextlib.contextmanager
+def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryIO]]:
+    """Yields a checked backup. Its file has no name by then, so not even a kill leaves it."""
+    with tempfile.TemporaryDirectory(prefix="quorate-backup-", dir=temporary_folder()) as folder:
+        saved = download(Path(folder))
+        file = saved.path.open("rb")
+    with file:
+        yield saved, file
+
+
+def _send(download: Download, name: str) -> tuple[str, SavedBackup]:
+    """Sends only a whole backup: what went into a pipe cannot be taken back if a node fails."""
+    with contextlib.ExitStack() as stack:
+        stream: BinaryIO = sys.stdout.buffer
+        if name in _STANDARD_OUTPUT:
+            name = "standard output"
+        else:  # opened first, so that its reader sees the end if the backup fails
+            stream = stack.enter_context(Path(name).open("wb"))
+        saved, file = stack.enter_context(_temporary_backup(download))
+        shutil.copyfileobj(file, stream)
+        stream.flush()
+    return click.format_filename(name), saved
+
+
+def _save_in_bucket(
+    download: Download, address: str, *, may_replace: bool
+) -> tuple[str, SavedBackup]:
+    named = None
+    if address.lower().endswith(".tar") and (named := BucketObject.at(address)) is None:
+        text = "write s3://BUCKET/NAME.tar, with a name in ASCII that does not begin with a dot"
+        raise CommandFailure(text, ExitStatus.USAGE)
+    if named is not None and not may_replace and named.exists():
+        raise CommandFailure(f"{address} exists: give another name, or --force to replace it")
+    folder = open_patient_store(address) if named is None else named.folder
+    with _temporary_backup(download) as (saved, file):
+        name = saved.path.name if named is None else named.name
+        folder.put(name, LocalFile(file.fileno()))
+    return folder.location(name), saved

@@ -3,8 +3,6 @@
 import shlex
 from pathlib import Path
 
-import click
-
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.node_options import (
     ConfigError,
@@ -12,8 +10,11 @@ from quorate.cli.common.node_options import (
     check_own_address,
     read_address,
 )
+from quorate.codec.errors import DecodeError
 from quorate.protocol.addresses import is_loopback
 from quorate.raft.configuration import Member
+from quorate.storage.disk import Disk
+from quorate.storage.users_file import load_users
 
 
 def read_new_cluster(
@@ -39,21 +40,39 @@ def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None
         raise ConfigError(f"--client and --peer are both {client}: give them different ports")
 
 
-def print_next_steps(cluster_id: str, member: Member, data_dir: Path) -> None:
-    """Prints how to start the node, and how other nodes join it."""
-    addresses = (member.client_address, member.peer_address)
-    insecure = "" if all(map(is_loopback, addresses)) else " --insecure"
-    click.echo(
-        f"start it:     quorate serve --id {member.id} "
-        f"--data-dir {shlex.quote(str(data_dir))} "
-        f"--client {member.client_address} --peer {member.peer_address}{insecure}"
+def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> list[str]:
+    """Returns lines that say how to start the node on this disk, and how other nodes join it."""
+    client, peer, directory = member.client_address, member.peer_address, shlex.quote(str(data_dir))
+    start = (
+        f"start it:     quorate serve --id {member.id} --data-dir {directory} "
+        f"--client {client} --peer {peer}"
     )
-    click.echo(
-        f"others join:  quorate serve --join {member.client_address} ..., each with an empty data "
-        "directory; then quorate member add"
+    join = (
+        f"others join:  quorate serve --join {client} ..., each with an empty data directory; then "
+        "quorate member add"
     )
-    if insecure:
-        click.echo(
+    if is_loopback(client) and is_loopback(peer):
+        return [start, f"or try it:    quorate up --dir {directory}", join]
+    if not _needs_login(disk):
+        tls = (
             "with TLS:     give --tls-dir and --admin-password-file in place of --insecure; nodes "
             f"need certificates for the new id: quorate cert node --cluster {cluster_id} ..."
         )
+        return [f"{start} --insecure", join, tls]
+    # The data does not say whether the old cluster had TLS. With a password it most likely had.
+    own = shlex.quote(f"{member.id}={peer},{client}")
+    return [
+        f"certificates: quorate cert cluster --tls-dir tls --cluster {cluster_id} --member {own}",
+        "password:     it has not changed: put the old one into tls/admin-password",
+        f"{start} --tls-dir tls --admin-password-file tls/admin-password",
+        join,
+        "without TLS:  give --insecure in place of --tls-dir, and make no certificates",
+    ]
+
+
+def _needs_login(disk: Disk) -> bool:
+    try:
+        users = load_users(disk)
+    except DecodeError:  # only a cluster that has changed its users has the file
+        return True
+    return users is not None and not users.is_open

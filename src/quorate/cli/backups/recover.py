@@ -11,12 +11,13 @@ from quorate.admin.failed_command import GUIDE
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.failure_search import timeout_option
-from quorate.cli.backups.new_cluster import print_next_steps, read_new_cluster
+from quorate.cli.backups.new_cluster import next_steps, read_new_cluster
 from quorate.cli.backups.recover_skip import PlaceType, check_skips, recover_without
 from quorate.cli.common.formatting import print_plain_table
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.failures import Place
+from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.errors import NoDataError, StorageError
@@ -104,7 +105,7 @@ def recover(
             "the addresses of its only node"
         )
     try:
-        with DirectoryDisk(data_dir) as disk:
+        with naming_misplaced_data(data_dir), DirectoryDisk(data_dir) as disk:
             if text := warning_of_quarantine(disk):
                 click.echo(f"quorate: warning: {text}", err=True)
             member = None
@@ -112,7 +113,7 @@ def recover(
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))
                 if force_new_cluster:
                     _recover(disk, cluster_id, member, places, timeout_s)
-                    print_next_steps(cluster_id, member, data_dir)
+                    click.echo("\n".join(next_steps(disk, cluster_id, member, data_dir)))
                     return
             survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
             _show(survivor)

@@ -11,7 +11,7 @@ from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
-from quorate.cli.backups.new_cluster import print_next_steps, read_new_cluster
+from quorate.cli.backups.new_cluster import next_steps, read_new_cluster
 from quorate.cli.backups.sources import (
     PointInTimeType,
     archive_location_of,
@@ -26,6 +26,7 @@ from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.files.data_directory import packed_files
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.identity import FILE_NAME
@@ -64,10 +65,13 @@ def restore(
 ) -> None:
     """Makes a new cluster from a backup, an archive or a data directory.
 
-    BACKUP is a file of `quorate backup`; ARCHIVE is the folder or the s3:// address of `quorate
-    serve --archive`; DATA_DIR is that of a stopped node. The command writes the data directory of
-    the new cluster's first node, with the keys, scripts and users of that time, and without
-    sessions. Other nodes then join it. Neither the source nor the old cluster is changed.
+    BACKUP is a file of `quorate backup`, its s3:// address, or - for standard input; ARCHIVE is the
+    folder or the s3:// address of `quorate serve --archive`; DATA_DIR is that of a stopped node.
+    Each may be compressed, or packed with tar or zip.
+
+    The command writes the data directory of the new cluster's first node, with the keys, scripts
+    and users of that time, and without sessions. Other nodes then join it. Neither the source nor
+    the old cluster is changed.
     """
     client_address, peer_address = read_new_cluster(cluster_id, client, peer)
     assert client_address is not None
@@ -83,6 +87,10 @@ def restore(
             )
         if data_dir.exists() and Path(source).exists() and data_dir.samefile(source):
             raise click.UsageError("--data-dir is the source itself: give an empty directory")
+        if packed := packed_files(data_dir):
+            raise CommandFailure(
+                f"{data_dir} holds data of a node ({packed[0].name}): give an empty directory"
+            )
         with DirectoryDisk(data_dir, create=True) as disk:
             check_is_unused(disk)
             predecessors = origin_of(opened).lineage(old_id)
@@ -90,9 +98,9 @@ def restore(
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
             archive = archive_location_of(opened)
             _write(disk, replay, cluster_id, member, archive, predecessors)
+            lines.append(f"node {node} is the only member of the new cluster {cluster_id}")
+            lines += next_steps(disk, cluster_id, member, data_dir)
     click.echo("\n".join(lines))
-    click.echo(f"node {node} is the only member of the new cluster {cluster_id}")
-    print_next_steps(cluster_id, member, data_dir)
     if archive:
         click.echo("to archive:   add --archive on every node; the old location will do")
 

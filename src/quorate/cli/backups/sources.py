@@ -1,6 +1,7 @@
 """The sources of past states: a backup file, an archive, or a stopped node's data."""
 
 import contextlib
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,12 +12,14 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import GUIDE, describe_failure
 from quorate.archive.archive import find_archive
-from quorate.archive.errors import DamageError, NoSuchPointInTimeError, reading
+from quorate.archive.errors import DamageError, NoArchiveError, NoSuchPointInTimeError
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.points_in_time import LATEST, PointInTime, replay_to_point_in_time
 from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
+from quorate.cli.backups.buckets import BucketObject, is_bucket, open_patient_store
+from quorate.cli.backups.source_files import STANDARD_INPUT, Unpacker, is_named_like_backup
 from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
 from quorate.cli.common.progress_line import ProgressLine
 from quorate.codec.origin import Origin
@@ -25,10 +28,17 @@ from quorate.protocol.levels import Since
 from quorate.replica.failures import ApplyError
 from quorate.runtime.background import map_ahead
 from quorate.runtime.clock import wall_clock_ms
+from quorate.runtime.files.data_directory import (
+    describe_contents,
+    describe_incomplete_copy,
+    describe_owner,
+    find_below,
+    naming_misplaced_data,
+)
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.runtime.files.local_file import open_local_file
-from quorate.runtime.stores.location import open_store
-from quorate.storage.backup_reader import read_backup
+from quorate.runtime.files.temporary import TemporaryFolderError
+from quorate.runtime.stores.folder import FolderStore
+from quorate.storage.backup_reader import BackupContents
 from quorate.storage.disk import Readable
 from quorate.storage.errors import DirectoryInUseError, StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
@@ -71,35 +81,77 @@ Source = BackupSource | ArchiveReader | NodeData
 
 @contextlib.contextmanager
 def open_source(source: str) -> Iterator[Source]:
-    """Opens a backup, an archive or a data directory. Their errors become a `CommandFailure`."""
-    try:
-        if Path(source).is_file():
-            with open_local_file(Path(source)) as file:
-                with reading(source):
-                    contents = read_backup(file, source)
-                yield BackupSource(source, *contents)
-        elif (Path(source) / IDENTITY_NAME).is_file():
-            with _lock(source) as disk:
-                if text := warning_of_quarantine(disk):
-                    click.echo(f"quorate: warning: {text}", err=True)
-                yield NodeData(disk)
-        else:
-            yield _open_archive(source)
-    except ApplyError as error:
-        first = "Try it with more memory first. " if isinstance(error.original, MemoryError) else ""
-        raise CommandFailure(
-            f"{describe_failure(error.place, error.command, error.cause)}. {first}`--at "
-            f"{error.place.entry - 1}` gives the data before its entry; to keep later writes too, "
-            f"follow {GUIDE}"
-        ) from error
-    except DamageError as error:
-        advice = ". Copy it again, or take another backup" if Path(source).is_file() else ""
-        raise CommandFailure(f"{error}{advice}") from error
-    except (ArchiveError, StorageError) as error:
-        raise CommandFailure(str(error)) from error
+    """Opens a backup, an archive or a data directory, however it is packed; `-` is standard input.
+
+    Their errors become a `CommandFailure`, also while the source is used.
+    """
+    name = STANDARD_INPUT if source == "-" else source
+    with contextlib.ExitStack() as stack:
+        unpacker = Unpacker(name, stack)
+        opened = None
+        try:
+            opened = _open(source, name, unpacker, stack)
+            yield opened
+        except ApplyError as error:
+            is_memory = isinstance(error.original, MemoryError)
+            first = "Try it with more memory first. " if is_memory else ""
+            raise CommandFailure(
+                f"{describe_failure(error.place, error.command, error.cause)}. {first}`--at "
+                f"{error.place.entry - 1}` gives the data before its entry; to keep later writes "
+                f"too, follow {GUIDE}"
+            ) from error
+        except (ArchiveError, CommandFailure, StorageError, TemporaryFolderError) as error:
+            text = unpacker.without_temporary_names(str(error))
+            if isinstance(error, DamageError) and isinstance(opened, BackupSource):
+                text += ". Copy it again, or take another backup"
+            status = error.status if isinstance(error, CommandFailure) else ExitStatus.FAILED
+            raise CommandFailure(text, status) from error
 
 
-def _lock(directory: str) -> DirectoryDisk:
+def _open(source: str, name: str, unpacker: Unpacker, stack: contextlib.ExitStack) -> Source:
+    path = Path(source)
+    found: BackupContents | Path
+    if source == "-":
+        found = unpacker.open_input()
+    elif source and path.is_dir():
+        found = path
+    elif source and path.exists():
+        found = unpacker.open_file(path)
+    # By its name: the permissions for an archive need not cover an object named like its folder.
+    elif (
+        is_bucket(source)
+        and is_named_like_backup(source)
+        and (in_bucket := BucketObject.at(source))
+    ):
+        found = unpacker.open_object(in_bucket)
+    else:
+        store = open_patient_store(source)
+        if "://" not in source:
+            raise CommandFailure(f"{source} does not exist: give a backup file, or an archive")
+        return ArchiveReader(find_archive(store), read_all=map_ahead)
+    if isinstance(found, BackupContents):
+        return BackupSource(name, *found)
+    opened = _open_folder(found, unpacker, stack)
+    located = opened.archive if isinstance(opened, ArchiveReader) else opened
+    located.location = unpacker.without_temporary_names(located.location)
+    return opened
+
+
+def _open_folder(
+    folder: Path, unpacker: Unpacker, stack: contextlib.ExitStack
+) -> ArchiveReader | NodeData:
+    if not find_below(folder, IDENTITY_NAME, depth=0):
+        return _open_archive(folder, unpacker)
+    disk = stack.enter_context(_lock(folder))
+    if (plain := unpacker.unpack_folder(folder)) != folder:
+        disk = stack.enter_context(_lock(plain))
+    if text := warning_of_quarantine(disk):
+        click.echo(f"quorate: warning: {text}", err=True)
+    with naming_misplaced_data(plain):
+        return NodeData(disk)
+
+
+def _lock(directory: Path) -> DirectoryDisk:
     try:
         return DirectoryDisk(directory, is_read_only=True)
     except DirectoryInUseError as error:
@@ -109,19 +161,16 @@ def _lock(directory: str) -> DirectoryDisk:
         ) from error
 
 
-def _open_archive(source: str) -> ArchiveReader:
+def _open_archive(folder: Path, unpacker: Unpacker) -> ArchiveReader:
+    if not os.access(folder, os.X_OK) and (owner := describe_owner(folder)):
+        raise CommandFailure(f"cannot read {folder}; {owner}")
     try:
-        store = open_store(source)
-    except ValueError as error:
-        raise CommandFailure(str(error), ExitStatus.USAGE) from error
-    if "://" not in source and not Path(source).is_dir():
-        if source == "-" or Path(source).exists():
-            text = f"{source} is not a file: save the backup in one, and give its name"
-            raise CommandFailure(text, ExitStatus.USAGE)
-        raise CommandFailure(f"{source} does not exist: give a backup file, or an archive")
-    if "://" in source and source.lower().endswith(".tar"):
-        raise CommandFailure("a backup has to be a local file: download it", ExitStatus.USAGE)
-    return ArchiveReader(find_archive(store), read_all=map_ahead)
+        archive = find_archive(FolderStore(unpacker.unpack_folder(folder)))
+    except NoArchiveError as error:
+        if contents := describe_contents(folder) or describe_incomplete_copy(folder):
+            raise CommandFailure(f"there is no archive in {folder}; {contents}") from error
+        raise
+    return ArchiveReader(archive, read_all=map_ahead)
 
 
 @contextlib.contextmanager

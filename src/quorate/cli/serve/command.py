@@ -1,5 +1,6 @@
 """`quorate serve`: runs one node."""
 
+import logging
 import os
 import select
 import signal
@@ -37,6 +38,7 @@ from quorate.raft.settings import Settings
 from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig
@@ -47,6 +49,8 @@ from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.setup import make_threads_small
 from quorate.server.serve import run_server
 from quorate.storage.errors import StorageError
+
+log = logging.getLogger("quorate")
 
 _RAFT = Settings()
 _LIMITS = NodeLimits()
@@ -426,8 +430,10 @@ def serve(
         )
         stopper.start()
     run = run_rejoining if rejoin else run_server
+    may_create = config.initialize is not None or bool(config.join)
     try:
-        run_healable(run, config, ctx.ensure_object(ServerEnvironment))
+        with naming_misplaced_data(Path(config.data_dir), warn=log.warning if may_create else None):
+            run_healable(run, config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,
         CertificateError,

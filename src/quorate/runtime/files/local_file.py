@@ -1,9 +1,6 @@
 """A file outside a data directory, opened for reading only."""
 
-import contextlib
 import os
-from collections.abc import Iterator
-from pathlib import Path
 
 
 class LocalFile:
@@ -20,10 +17,3 @@ class LocalFile:
             chunks.append(chunk)
             offset += len(chunk)
         return b"".join(chunks)
-
-
-@contextlib.contextmanager
-def open_local_file(path: Path) -> Iterator[LocalFile]:
-    """Opens a file, or raises `OSError`."""
-    with path.open("rb", buffering=0) as file:
-        yield LocalFile(file.fileno())

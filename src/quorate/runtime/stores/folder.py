@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from quorate.archive.object_store import ArchiveError, StoredObject
+from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.content import pieces_of
@@ -266,4 +266,5 @@ def _translated(action: str, path: Path) -> Iterator[None]:
 
 def _archive_error(action: str, path: Path, error: OSError) -> ArchiveError:
     sandbox = ". Under systemd, name it in ReadWritePaths=" if error.errno == errno.EROFS else ""
-    return ArchiveError(f"cannot {action} {path}: {explained(error)}{sandbox}")
+    kind = NoSuchObjectError if (action, error.errno) == ("read", errno.ENOENT) else ArchiveError
+    return kind(f"cannot {action} {path}: {explained(error)}{sandbox}")

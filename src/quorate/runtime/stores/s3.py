@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from botocore.exceptions import ClientError
 
-from quorate.archive.object_store import ArchiveError, StoredObject
+from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
 from quorate.runtime.stores.retries import Backoff, Patience, WaitReporter
@@ -221,7 +221,9 @@ class S3Store:
         reason = explained(
             error, endpoint_url=self._client.endpoint_url, permission=_PERMISSIONS[action]
         )
-        return ArchiveError(f"cannot {action} {self.location(name)}: {reason}")
+        is_missing = isinstance(error, ClientError) and code_of(error) == "NoSuchKey"
+        kind = NoSuchObjectError if is_missing else ArchiveError
+        return kind(f"cannot {action} {self.location(name)}: {reason}")
 
 
 def _body(data: bytes) -> dict[str, object]:

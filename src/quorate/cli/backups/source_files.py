@@ -1,0 +1,214 @@
+"""Turns what an operator gives as a source into a plain backup file or a plain folder.
+
+A pipe, an object in S3, and anything that is compressed or packed is unpacked into a temporary
+folder. The source is never changed, and what cannot be unpacked is named for what it is.
+"""
+
+import contextlib
+import io
+import os
+import stat
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, cast
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.archive.errors import reading
+from quorate.archive.names import LABEL
+from quorate.cli.backups.buckets import BucketObject
+from quorate.runtime.files.data_directory import (
+    describe_contents,
+    find_below,
+    one_of,
+    packed_files,
+    unpacked_name,
+)
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.local_file import LocalFile
+from quorate.runtime.files.system_errors import explained
+from quorate.runtime.files.temporary import temporary_folder
+from quorate.runtime.files.unpacking import (
+    CONTAINERS,
+    Unpacked,
+    UnpackError,
+    members_of,
+    unpacked,
+)
+from quorate.storage.backup_reader import BackupContents, OtherTarError, read_backup
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.readables import ReadingStream
+
+STANDARD_INPUT = "standard input"
+_MAX_NESTING = 2
+"""How many tar or zip files may lie around a backup."""
+_MAX_DEPTH = 32
+"""How many folders in such a file may lie around the data."""
+_CHUNK_BYTES = 1024 * 1024
+
+
+class Unpacker:
+    """Unpacks one source. Its methods raise `CommandFailure` and `StorageError`.
+
+    Args:
+        name: the source's name in messages.
+        stack: closes the files and removes the temporary ones.
+    """
+
+    def __init__(self, name: str, stack: contextlib.ExitStack) -> None:
+        self._name = name
+        self._stack = stack
+        self._folders: list[Path] = []
+
+    def without_temporary_names(self, text: str) -> str:
+        """Returns a message in which unpacked files are named as parts of the source."""
+        for folder in self._folders:
+            text = text.replace(str(folder), self._name.rstrip("/"))
+        return text
+
+    def open_input(self) -> BackupContents | Path:
+        if sys.stdin is None or sys.stdin.isatty():
+            text = "- is standard input, which has no backup: give one with < or a pipe"
+            raise CommandFailure(text, ExitStatus.USAGE)
+        return self._open(sys.stdin.buffer)
+
+    def open_file(self, path: Path, nesting: int = 0) -> BackupContents | Path:
+        """Returns a backup, or the folder of a node or an archive that the file holds."""
+        return self._open(self._stack.enter_context(path.open("rb")), nesting)
+
+    def open_object(self, found: BucketObject) -> BackupContents | Path:
+        with found.folder.open(found.name) as content:
+            return self._open(cast("IO[bytes]", ReadingStream(content)))
+
+    def unpack_folder(self, folder: Path) -> Path:
+        """Returns the folder, or a copy without compression if a job has compressed its files."""
+        files = packed_files(folder)
+        for archive in find_below(folder, LABEL, depth=1):
+            if not (archive / LABEL).exists():  # the oldest file, so a job takes it first
+                files += [path for path in archive.rglob("*") if _is_only_packed(path)]
+        if not files:
+            return folder
+        copy = self._new_folder()
+        with self._writing():
+            for path in filter(Path.is_file, folder.rglob("*")):
+                link = copy / path.relative_to(folder)
+                link.parent.mkdir(parents=True, exist_ok=True)
+                link.symlink_to(path.absolute())
+        for path in files:
+            self._unpack_part(path, copy / path.relative_to(folder))
+        return copy
+
+    def _unpack_part(self, path: Path, link: Path) -> None:
+        try:
+            with path.open("rb") as file, unpacked(file) as content:
+                if not content.compressions:
+                    raise CommandFailure(f"{path} is {content.describe()}")
+                with self._writing():
+                    link.unlink()
+                self._save(content.stream, link.with_name(unpacked_name(link.name)))
+        except UnpackError as error:
+            raise CommandFailure(f"{path} cannot be read: {error}") from error
+
+    def _open(self, file: IO[bytes], nesting: int = 0) -> BackupContents | Path:
+        try:
+            with unpacked(file) as content:
+                if content.kind not in CONTAINERS:
+                    raise CommandFailure(self._describe_other(content))
+                if content.stream is not file or not _is_regular_file(file):
+                    file = self._stack.enter_context(self._temporary_copy(content.stream))
+            if content.kind is not FileKind.ZIP:
+                with contextlib.suppress(OtherTarError), reading(self._name):
+                    return read_backup(LocalFile(file.fileno()), self._name)
+            folder = self._extract(content._replace(stream=file))
+        except UnpackError as error:
+            raise CommandFailure(f"{self._name} cannot be read: {error}") from error
+        return self._find_source(folder, nesting)
+
+    def _describe_other(self, content: Unpacked) -> str:
+        if content.kind is FileKind.EMPTY:
+            return f"{self._name} is empty: copy it again, or take another backup"
+        advice = "" if content.kind.advice else ". Give a file of `quorate backup`"
+        return f"{self._name} is no backup of Quorate; it is {content.describe()}{advice}"
+
+    def _extract(self, content: Unpacked) -> Path:
+        folder = self._new_folder()
+        for member in members_of(content):
+            parts = [part for part in member.name.split("/") if part not in {"", ".", ".."}]
+            if parts and not parts[-1].startswith("._"):  # macOS keeps attributes in such files
+                self._save(member.stream, folder.joinpath(*parts))
+        return folder
+
+    def _find_source(self, folder: Path, nesting: int) -> BackupContents | Path:
+        """Returns the only data directory, archive or backup among unpacked files."""
+        found = find_below(folder, IDENTITY_NAME, _MAX_DEPTH) or find_below(
+            folder, LABEL, _MAX_DEPTH
+        )
+        if len(found) == 1:
+            return found[0]
+        if found:
+            raise CommandFailure(
+                f"{self._name} holds the files of several backups or nodes: unpack it, and give "
+                f"{one_of([each.relative_to(folder) for each in found])}"
+            )
+        files = sorted(path for path in folder.rglob("*") if path.is_file())
+        tars = [path for path in files if is_named_like_backup(path.name)]
+        if len(tars) == 1 and nesting < _MAX_NESTING:
+            return self.open_file(tars[0], nesting + 1)
+        contents = next(filter(None, map(describe_contents, sorted({f.parent for f in files}))), "")
+        raise CommandFailure(
+            f"{self._name} is no backup of Quorate; it is a tar or zip file without a node's "
+            + (f"data, and {contents}" if contents else "data. Give a file of `quorate backup`")
+        )
+
+    @contextlib.contextmanager
+    def _temporary_copy(self, source: IO[bytes]) -> Iterator[IO[bytes]]:
+        with tempfile.TemporaryFile(dir=temporary_folder()) as file:
+            self._copy(source, file)
+            file.seek(0)
+            yield file
+
+    def _new_folder(self) -> Path:
+        folder = tempfile.TemporaryDirectory(prefix="quorate-source-", dir=temporary_folder())
+        self._folders.append(Path(self._stack.enter_context(folder)))
+        return self._folders[-1]
+
+    def _save(self, source: IO[bytes], path: Path) -> None:
+        with self._writing():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            file = path.open("wb")
+        with file:
+            self._copy(source, file)
+
+    def _copy(self, source: IO[bytes], target: IO[bytes]) -> None:
+        while chunk := source.read(_CHUNK_BYTES):
+            with self._writing():
+                rest = memoryview(chunk)
+                while rest:  # without a buffer, so that closing the file cannot fail for space
+                    rest = rest[os.write(target.fileno(), rest) :]
+
+    @contextlib.contextmanager
+    def _writing(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise CommandFailure(
+                f"cannot unpack {self._name} in {temporary_folder()}: {explained(error)}. TMPDIR "
+                "chooses the folder"
+            ) from error
+
+
+def is_named_like_backup(name: str) -> bool:
+    name = name.lower()
+    return name.endswith(".zip") or unpacked_name(name).endswith((".tar", ".tgz"))
+
+
+def _is_regular_file(file: IO[bytes]) -> bool:
+    try:
+        return stat.S_ISREG(os.fstat(file.fileno()).st_mode) and file.tell() == 0
+    except io.UnsupportedOperation:
+        return False
+
+
+def _is_only_packed(path: Path) -> bool:
+    return path.is_file() and not path.with_name(unpacked_name(path.name)).exists()
