@@ -8,6 +8,7 @@ import ssl
 import textwrap
 
 import pytest
+import redis.asyncio
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.serialization import pkcs7, pkcs12
@@ -27,6 +28,7 @@ from tests.runtime.tls.pki import (
     shake_hands,
 )
 
+import quorate.asyncio
 from quorate.client.connection.access import client_context, tls_problem
 from quorate.client.connection.environment import tls_files
 from quorate.runtime.tls.failures import describe_failure
@@ -91,6 +93,17 @@ def test_usual_forms(tmp_path, form):
     files = save(tmp_path, **FORMS[form])
     _, server = shake_hands(client_context(**files), node_with(**files).contexts.from_clients)
     assert server.certificate().addresses == (HOST,)
+
+
+def test_redis_py_checks_as_nodes_do(tmp_path):
+    """Its own default trusts no intermediate alone, or from Python 3.13 on is strict."""
+    if int(redis.__version__.partition(".")[0]) < 7:
+        pytest.skip("redis-py has no options for these checks")
+    files = save(tmp_path, ca=pem(ISSUING))
+    options = quorate.asyncio.Redis(host=HOST, ssl=True).connection_pool.connection_kwargs
+    flags = {name: value for name, value in options.items() if name.endswith("verify_flags")}
+    link = redis.asyncio.SSLConnection(ssl_ca_certs=str(files["ca"]), **flags)
+    shake_hands(link.ssl_context.get(), node_with(**files).contexts.from_browsers)
 
 
 def test_pipes():
@@ -169,6 +182,7 @@ AS_NAME = x509.SubjectAlternativeName([x509.DNSName(HOST)])
         (issued(ENDED, chain=[ENDED]), r"intermediate authority CN=Ended in \S+cert expired 2"),
         (issued(ROOT, days=(1, 9)), "it is valid only from .*clock"),
         (issued(ISSUING), r"an authority, CN=Issuing, and \S+ holds CN=Root\. Append"),
+        ({"key": ISSUING.key_bytes()}, "that of an authority above it, CN=Issuing"),
         (issued(None), "it is self-signed"),
         (issued(UNFIT, chain=[UNFIT]), "CN=Unfit .* may not sign certificates"),
         ({"ca": pem(make("Root", None, AUTHORITY))}, "named CN=Root, but one with another key"),

@@ -16,9 +16,9 @@ from quorate.server.ports.handshakes import Handshakes
 from quorate.server.ports.node_tls import NodeTls
 
 
-def node_with(folder, **options):
+def node_with(folder, extensions=(FOR_HOST, SERVER_ONLY), **options):
     CertificateAuthority.create(folder).issue_node("c", 1, [HOST])
-    public = make("db", ISSUING, FOR_HOST, SERVER_ONLY, **options)
+    public = make("db", ISSUING, *extensions, **options)
     (folder / "root.pem").write_bytes(pem(ROOT))
     (folder / "fullchain.pem").write_bytes(pem(public, ISSUING))
     (folder / "privkey.pem").write_bytes(public.key_bytes())
@@ -54,3 +54,8 @@ def test_its_expiry_is_watched(tmp_path):
     assert watched == [("public", "CN=db"), ("authority", "CN=Issuing")]
     with pytest.raises(CertificateError, match=r"fullchain\.pem is not trusted .*it expired"):
         node_with(tmp_path / "other", days=(-90, -1))
+
+
+def test_it_needs_a_host(tmp_path):
+    with pytest.raises(CertificateError, match="is for no host"):
+        node_with(tmp_path, extensions=())

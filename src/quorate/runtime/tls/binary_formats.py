@@ -21,6 +21,9 @@ _DER = serialization.Encoding.DER
 _PKCS12 = re.compile(rb"\x30[\x80-\x84].{0,4}\x02\x01\x03\x30", re.DOTALL)
 """A sequence that begins with the version 3 (RFC 7292 §4)."""
 
+# `cryptography` warns of BER, which Windows and Java write, and of old roots.
+warnings.filterwarnings("ignore", module=__name__)
+
 
 def unpack(path: Path, content: bytes) -> _Objects:
     """Returns the objects in a file; none if its format is unknown.
@@ -28,12 +31,11 @@ def unpack(path: Path, content: bytes) -> _Objects:
     Raises:
         CertificateError: it is PKCS#12, and cannot be opened.
     """
-    with warnings.catch_warnings(action="ignore"):  # about BER, which Windows and Java write
-        if _PKCS12.match(content):
-            return _from_pkcs12(path, content)
-        for parse in (_certificate, _key, _revocation_list, _from_pkcs7, _request):
-            with contextlib.suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
-                return parse(content)
+    if _PKCS12.match(content):
+        return _from_pkcs12(path, content)
+    for parse in (_certificate, _key, _revocation_list, _from_pkcs7, _request):
+        with contextlib.suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+            return parse(content)
     return []
 
 

@@ -1,5 +1,6 @@
 """Parses a node's certificates and revocation lists, and follows the signatures between them."""
 
+import warnings
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
@@ -11,6 +12,9 @@ from quorate.runtime.tls_settings import CertificateError
 
 DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
 """What `cryptography` raises for a damaged file. It parses a name only when that is used."""
+
+# Some old roots in the usual bundles have the serial number 0, which an operator cannot change.
+warnings.filterwarnings("ignore", "Parsed a .*serial number", module=__name__)
 
 
 def parse_certificates(path: Path, blocks: Iterable[Block]) -> list[x509.Certificate]:

@@ -61,6 +61,12 @@ class _Presented(NamedTuple):
     def read(cls, cert: Path, key: Path) -> Self:
         pair = KeyPair.read(cert, None if key == cert else key)
         blocks = dict(zip(parse_certificates(cert, pair.chain), pair.chain, strict=True))
+        own, *others = blocks
+        if any(each.issuer == own.subject != each.subject for each in others):
+            raise CertificateError(
+                f"{key} is not the key of the certificate {cert}, but that of an authority above "
+                f"it, {own.subject.rfc4514_string()}: keep that key off the nodes"
+            )
         ordered = [*dict.fromkeys([*chain_of([*blocks], trusted=()), *blocks])]
         return cls(pair._replace(chain=[blocks[each] for each in ordered]), ordered)
 
@@ -147,7 +153,12 @@ def _check_public(trust: Trust, public: _Presented) -> None:
     Trust(PemFile(path, [public.pair.chain[anchor]]), None).load_into(client)
     trusted = [public.certificates[anchor]]
     diagnosis = Diagnosis(path, public.certificates, path, trusted, is_public=True)
-    _shake_hands(client, _accepting(trust, public, ssl.CERT_NONE), path, diagnosis)
+    seen = _shake_hands(client, _accepting(trust, public, ssl.CERT_NONE), path, diagnosis)
+    if not seen.names and not seen.addresses:
+        raise CertificateError(
+            f"{path} is for no host: issue it with a subjectAltName, since browsers and most "
+            "clients ignore the common name"
+        )
 
 
 def _shake_hands(

@@ -90,7 +90,7 @@ class KeyPair(NamedTuple):
     def read(cls, cert: Path, key: Path | None) -> Self:
         """Reads the files, and finds the key's certificate. Without `key`, `cert` holds both."""
         cert_file = PemFile.read(cert)
-        key_file = cert_file if key in {None, cert} else PemFile.read(key or cert)
+        key_file = cert_file if key is None or key == cert else PemFile.read(key)
         certificates = cert_file.certificates
         if not certificates:
             swapped = ". The two files are swapped" if key_file.certificates else ""
