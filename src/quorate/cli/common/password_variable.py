@@ -1,7 +1,7 @@
 """Takes a command's password from an environment variable, which was often filled from a file.
 
 The line break of that file is normally no part of the password. But a server may have got its
-password from the same variable, line break or byte-order mark included: Redis takes `--requirepass`
+password from the same variable, line break or byte-order mark included: Redis takes `requirepass`
 as it is. So if the variable has such characters, a server is asked which spelling it accepts.
 """
 
