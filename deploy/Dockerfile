@@ -15,25 +15,29 @@ COPY src src
 # The byte code does not depend on the times of files, which some builders round.
 RUN python3 -m venv /usr/local/lib/quorate \
     && /usr/local/lib/quorate/bin/pip install --no-cache-dir --no-compile \
-        --constraint constraints.txt '.[s3]' \
+        --constraint constraints.txt '.[redis,s3]' \
     && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools \
     && python3 -m compileall -q --invalidation-mode unchecked-hash /usr/local/lib/quorate/lib
 
 FROM ${BASE}
 COPY --from=build /usr/local/lib/quorate /usr/local/lib/quorate
+# The home is not the data directory, which has to stay free of files such as a shell's history.
 RUN ln -s /usr/local/lib/quorate/bin/quorate /usr/local/bin/quorate \
     && groupadd --gid 10001 quorate \
-    && useradd --uid 10001 --gid quorate --no-log-init --home-dir /var/lib/quorate \
+    && useradd --uid 10001 --gid quorate --no-log-init --home-dir /tmp \
         --shell /usr/sbin/nologin quorate \
     && install --directory --owner quorate --group quorate --mode 700 /var/lib/quorate
 # A number, so that Kubernetes can tell that it is not root.
 USER 10001:10001
 # A node listens on all addresses: its own name may not resolve yet, or may lead to its host.
-ENV QUORATE_DATA_DIR=/var/lib/quorate \
+ENV LANG=C.UTF-8 \
+    QUORATE_DATA_DIR=/var/lib/quorate \
     QUORATE_LISTEN_CLIENT=0.0.0.0:7001 \
     QUORATE_LISTEN_PEER=0.0.0.0:8001 \
     QUORATE_LISTEN_HTTP=0.0.0.0:9001
-VOLUME /var/lib/quorate
+# As a volume, /tmp is writable under --read-only, and a backup in it takes no memory.
+VOLUME /var/lib/quorate /tmp
+WORKDIR /tmp
 EXPOSE 7001 8001 9001
 # Not /readyz: a node without a majority must neither be restarted nor hidden from the other nodes.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m \

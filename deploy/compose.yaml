@@ -70,12 +70,12 @@ services:
     pull_policy: build
     user: "0:10001"
     network_mode: none
+    working_dir: /volumes/authority
     environment: *cluster
     entrypoint:
       - sh
       - -ec
       - |
-        cd /volumes/authority
         quorate cert cluster --tls-dir . --host localhost > /dev/null
         for id in 1 2 3; do
             install -m 640 ca.crt node-$$id.crt node-$$id.key admin-password ../tls-$$id
@@ -87,12 +87,13 @@ services:
       - tls-2:/volumes/tls-2
       - tls-3:/volumes/tls-3
 
+  # /tmp is a volume on the disk, not a tmpfs: commands keep whole backups there.
   quorate-1:
     <<: *node
     environment:
       <<: *environment
       QUORATE_ID: "1"
-    volumes: ["data-1:/var/lib/quorate", "tls-1:/etc/quorate:ro"]
+    volumes: ["data-1:/var/lib/quorate", "tls-1:/etc/quorate:ro", /tmp]
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:9001:9001"]
 
   quorate-2:
@@ -100,7 +101,7 @@ services:
     environment:
       <<: *environment
       QUORATE_ID: "2"
-    volumes: ["data-2:/var/lib/quorate", "tls-2:/etc/quorate:ro"]
+    volumes: ["data-2:/var/lib/quorate", "tls-2:/etc/quorate:ro", /tmp]
     ports: ["127.0.0.1:7002:7001", "127.0.0.1:9002:9001"]
 
   quorate-3:
@@ -108,7 +109,7 @@ services:
     environment:
       <<: *environment
       QUORATE_ID: "3"
-    volumes: ["data-3:/var/lib/quorate", "tls-3:/etc/quorate:ro"]
+    volumes: ["data-3:/var/lib/quorate", "tls-3:/etc/quorate:ro", /tmp]
     ports: ["127.0.0.1:7003:7001", "127.0.0.1:9003:9001"]
 
 volumes:

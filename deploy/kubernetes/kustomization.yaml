@@ -8,6 +8,8 @@ resources:
   - services.yaml
   - statefulset.yaml
   - disruption-budget.yaml
+# To restore or recover; see docs/operate/deploy/container-commands.md:
+# patches: [{path: maintenance.yaml}]
 images:
   - name: quorate
     newName: registry.example.com/quorate  # where you have pushed the image

@@ -93,7 +93,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 3
           resources:  # no limit on the processor: a throttled leader misses its heartbeats
-            requests: {cpu: 500m, memory: 1Gi}
+            requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 1Gi}  # the last is for /tmp
             limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
@@ -102,9 +102,13 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
+            - {name: tmp, mountPath: /tmp}
             - {name: tls, mountPath: /etc/quorate, readOnly: true}
             - {name: config, mountPath: /etc/quorate-config, readOnly: true}
       volumes:
+        # Commands keep whole backups here. No `sizeLimit`: reaching it would evict the pod.
+        - name: tmp
+          emptyDir: {}
         - name: tls
           secret:
             secretName: quorate-tls

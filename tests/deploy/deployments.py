@@ -1,18 +1,21 @@
 """Turns the files in `deploy/` into what each machine runs, as systemd, Docker and Kubernetes do.
 
 Commands, variables and probes come from those files. Only absolute paths are changed: they are
-moved into the machine's own directory.
+moved into the machine's own directory. A container runs as the image's user, and can write only to
+its volumes.
 """
 
 import json
 import re
 import shlex
 import shutil
+import subprocess
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import yaml
+from tests.support.eventually import HANG_S
 from tests.support.name_server import NameServer
 from tests.support.networks import Host
 
@@ -30,6 +33,8 @@ class Machine:
         environment: of that command.
         probes: commands that succeed while the node serves.
         client_options: what `quorate put` needs there, besides the environment.
+        volumes: the paths that a container can write to; None for a whole machine.
+        working_dir: of a container.
     """
 
     host: Host
@@ -37,6 +42,8 @@ class Machine:
     environment: dict[str, str]
     probes: list[list[str]]
     client_options: tuple[str, ...] = ()
+    volumes: list[str] | None = None
+    working_dir: str = field(default_factory=lambda: image_instruction("WORKDIR"))
 
     @property
     def data_dir(self):
@@ -51,6 +58,14 @@ class Machine:
     def run(self, *command):
         return self.host.run(*self._inside(command))
 
+    def pipe(self, command, data=b""):
+        """Runs a command that has to succeed between two pipes; returns its output."""
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        process = self.host.start(*self._inside(command), **pipes)
+        output, errors = process.communicate(data, HANG_S)
+        assert process.returncode == 0, errors.decode()
+        return output
+
     def quorate(self, *arguments):
         """Runs a client that has to succeed; returns its output."""
         done = self.run("quorate", *arguments, *self.client_options, "--timeout=100")
@@ -60,13 +75,38 @@ class Machine:
     def _inside(self, command):
         variables = [f"{name}={value}" for name, value in self.environment.items()]
         words = [_PATH.sub(f"{self.host.directory}/", word) for word in (*variables, *command)]
-        return ["env", f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", *words]
+        words = ["env", f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", *words]
+        return words if self.volumes is None else [*self._confinement(), *words]
+
+    def _confinement(self):
+        """Returns a command that runs its arguments in the container."""
+        root = self.host.directory
+        writable = [install(self.host, volume, ()) for volume in self.volumes]
+        script = "".join(f"mount --bind '{path}' '{path}'\n" for path in writable)
+        script += f"""
+            for path in / /tmp /var/tmp '{root}'; do
+                mount -o remount,bind,ro "$(findmnt -n -o TARGET --target "$path" | tail -n 1)"
+            done
+            cd '{root}{self.working_dir}'
+            exec "$@"
+        """
+        user, group = image_instruction("USER").split(":")
+        home = re.search(r"--home-dir (\S+)", image_instruction("RUN"))[1]
+        return [
+            *("unshare", "--mount", "sh", "-ec", script, "sh"),
+            *("unshare", f"--map-user={user}", f"--map-group={group}"),
+            *("env", f"HOME={root}{home}", f"TMPDIR={root}/tmp"),
+        ]
+
+
+def printed_commands(page, beginning):
+    """Returns the commands of a page of the manual that begin with these words."""
+    text = (DOCS / page).read_text().replace("\\\n", "")
+    return [line for line in text.splitlines() if line.startswith(beginning)]
 
 
 def printed_command(page, beginning):
-    """Returns the command of the manual that begins with these words."""
-    text = (DOCS / page).read_text().replace("\\\n", "")
-    (line,) = (line for line in text.splitlines() if line.startswith(beginning))
+    (line,) = printed_commands(page, beginning)
     return line
 
 
@@ -85,6 +125,7 @@ def install(host, folder, files):
     target.mkdir(parents=True, exist_ok=True)
     for file in files:
         shutil.copy(file, target)
+    return target
 
 
 def http_probe(host, port, path):
@@ -113,6 +154,15 @@ def image_command(arguments=None):
     return [*entry_point, *(arguments or default)]
 
 
+def trial(host):
+    """Returns the container of the manual's `docker run` for a trial."""
+    line = printed_command("operate/deploy/containers.md", "docker run --rm")
+    command = image_command(shlex.split(line.partition(" quorate ")[2]))
+    probes = [json.loads(image_instruction("HEALTHCHECK").partition(" CMD ")[2])]
+    volumes = image_instruction("VOLUME").split()
+    return Machine(host, command, image_environment(), probes, volumes=volumes)
+
+
 # --------------------------------------------------------------------- the three ways
 
 
@@ -139,28 +189,43 @@ def systemd(hosts):
     return machines
 
 
-def compose(hosts):
-    services = yaml.safe_load((DEPLOY / "compose.yaml").read_text().replace("$$", "$"))["services"]
-    maker, volumes = services.pop("certificates"), {}
-    for mount in maker["volumes"]:
-        name, path = mount.split(":")
-        volumes[name] = hosts[0].directory / path.lstrip("/")
-        volumes[name].mkdir(parents=True)
-    environment = image_environment() | maker["environment"]
-    done = Machine(hosts[0], [], environment, []).run(*maker["entrypoint"])
-    assert done.returncode == 0, done.stderr
+def compose_services(cluster_id="my-cluster"):
+    text = (DEPLOY / "compose.yaml").read_text().replace("my-cluster", cluster_id)
+    return yaml.safe_load(text.replace("$$", "$"))["services"]
+
+
+def compose_container(host, service, probes=()):
+    mounts = [mount.split(":") for mount in service["volumes"] if not mount.endswith(":ro")]
+    return Machine(
+        host,
+        service.get("entrypoint") or image_command(),
+        image_environment() | service["environment"],
+        list(probes),
+        volumes=[mount[-1] for mount in mounts],
+        working_dir=service.get("working_dir") or image_instruction("WORKDIR"),
+    )
+
+
+def compose(hosts, cluster_id="my-cluster"):
+    """Does what `docker compose up` does before it starts the nodes; returns their containers."""
+    services = compose_services(cluster_id)
+    maker = services.pop("certificates")
+    container = compose_container(hosts[0], maker)
+    container.pipe(container.command)
+    mounts = (mount.split(":") for mount in maker["volumes"])
+    volumes = {name: hosts[0].directory / path.lstrip("/") for name, path in mounts}
     names = "".join(f"{host.address} {name}\n" for host, name in zip(hosts, services, strict=True))
     machines = []
     for host, service in zip(hosts, services.values(), strict=True):
         host.hosts_file.write_text(f"127.0.0.1 localhost\n{names}")
-        for name, path, *_ in (mount.split(":") for mount in service["volumes"]):
-            install(host, path, volumes[name].iterdir() if name in volumes else ())
+        for name, *path in (mount.split(":") for mount in service["volumes"]):
+            if name in volumes:
+                install(host, path[0], volumes[name].iterdir())
         probes = [
             json.loads(image_instruction("HEALTHCHECK").partition(" CMD ")[2]),
             service["healthcheck"]["test"][1:],
         ]
-        environment = image_environment() | service["environment"]
-        machines.append(Machine(host, image_command(), environment, probes))
+        machines.append(compose_container(host, service, probes))
     return machines
 
 
@@ -183,6 +248,7 @@ def kubernetes(hosts):
         if "secret" in each
         else each["configMap"]["name"]
         for each in pod["volumes"]
+        if "emptyDir" not in each
     }
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     name_server, names, machines = NameServer(hosts[0]), {}, []
@@ -204,5 +270,7 @@ def kubernetes(hosts):
             container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")
         ]
         probes = [http_probe(host, ports[each["port"]], each["path"]) for each in asked]
-        machines.append(Machine(host, image_command(container["args"]), environment, probes))
+        writable = [m["mountPath"] for m in container["volumeMounts"] if not m.get("readOnly")]
+        command = image_command(container["args"])
+        machines.append(Machine(host, command, environment, probes, volumes=writable))
     return machines, lambda: name_server.tell(names)

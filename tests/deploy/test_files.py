@@ -8,7 +8,7 @@ import tomllib
 import kubernetes_validate
 import pytest
 import yaml
-from tests.deploy.deployments import DEPLOY, image_instruction, manifest
+from tests.deploy.deployments import DEPLOY, compose_services, image_instruction, manifest
 
 from quorate.node.settings import NodeSettings
 
@@ -55,6 +55,32 @@ def test_a_pod_has_time_to_leave_the_service_and_to_stop():
 def test_pods_run_as_the_user_of_the_image():
     context = manifest("statefulset.yaml")["spec"]["template"]["spec"]["securityContext"]
     assert image_instruction("USER") == f"{context['runAsUser']}:{context['fsGroup']}"
+
+
+def test_temporary_files_go_to_a_disk():
+    # Without a writable /tmp, `quorate export` said only "No such file or directory".
+    assert "/tmp" in image_instruction("VOLUME").split()
+    for name, service in compose_services().items():
+        assert name == "certificates" or "/tmp" in service["volumes"]
+    pod = manifest("statefulset.yaml")["spec"]["template"]["spec"]
+    assert {"name": "tmp", "mountPath": "/tmp"} in pod["containers"][0]["volumeMounts"]
+    assert {"name": "tmp", "emptyDir": {}} in pod["volumes"]
+
+
+def test_image_has_every_extra_for_users():
+    project = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())["project"]
+    extras = sorted(project["optional-dependencies"].keys() - {"dev", "test"})
+    assert f"'.[{','.join(extras)}]'" in (DEPLOY / "Dockerfile").read_text()
+
+
+def test_maintenance_leaves_no_probe_that_restarts_the_pod():
+    (container,), (patch,) = (
+        manifest(name)["spec"]["template"]["spec"]["containers"]
+        for name in ("statefulset.yaml", "maintenance.yaml")
+    )
+    kept = {name for name, value in (container | patch).items() if value is not None}
+    assert patch["name"] == container["name"]
+    assert {name for name in kept if name.endswith("Probe") or name == "args"} == {"readinessProbe"}
 
 
 def test_image_has_the_present_version():

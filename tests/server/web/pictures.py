@@ -1,6 +1,7 @@
 """Takes the manual's pictures of the web console: `python -m tests.server.web.pictures`.
 
-It needs Pillow, which makes the files small.
+It needs Pillow, which makes the files small, and the font Inter (Debian: fonts-inter). The
+latencies are real, so run it on an idle machine.
 """
 
 import contextlib
@@ -18,7 +19,7 @@ from tests.server.web.browser import open_browser
 from tests.server.web.site import port_of, running_cluster
 
 PICTURES = Path(__file__).parents[3] / "docs" / "pictures"
-CHARTED_S = 27
+CHARTED_S = 28
 OUTAGE_S = 4
 MAX_HEIGHT = 1180
 
@@ -63,11 +64,11 @@ def under_load(address):
             thread.join()
 
 
-def take(browser, name, *, width=1100, scheme="light"):
+def take(browser, name, *, width=1100, scheme="light", scale=1):
     browser.emulate(width=width, height=600, scheme=scheme)
     main = browser.find("main").rect
     height = min(MAX_HEIGHT, math.ceil(main["y"] + main["height"]))
-    browser.emulate(width=width, height=height, scheme=scheme)
+    browser.emulate(width=width, height=height, scheme=scheme, scale=scale)
     picture = Image.open(io.BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
     picture.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURES / f"{name}.png", optimize=True)
 
@@ -84,8 +85,9 @@ def main():
         page = f"http://{port_of(cluster, leader).address}/"
         with under_load(cluster.address(leader)):
             browser.driver.get(page)
+            browser.find(".chart", "MiB")
             time.sleep(CHARTED_S)
-            take(browser, "console-light")
+            take(browser, "console-light", scale=2)
             take(browser, "console-dark", scheme="dark")
             cluster.kill(cluster.followers()[0])
             time.sleep(OUTAGE_S)

@@ -65,7 +65,7 @@ export function overview({ root, session, history, poll, onMetrics }) {
       charts,
       chart("Keys", points, { keys: "in all databases" }, number),
       chart(`Load of ${own}`, points, { rate: `${plural(now.rate, "command")} a second` }, number),
-      chart(`Latency at ${own}`, points, { median: "median", slow: "99th percentile" }, duration),
+      chart(`Latency at ${own}`, points, { median: "median", slow: "p99" }, duration),
       chart("Size of the data", points, { data: now.dataLimit ? `of at most ${size(now.dataLimit)}` : "" }, size, 1024),
       chart(`Clients of ${own}`, points, { clients: plural(now.clients, "connection") }, number),
       chart(`Memory of ${own}`, points, { memory: "resident" }, size, 1024),
