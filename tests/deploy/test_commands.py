@@ -27,7 +27,8 @@ WHILE_SERVING = """
 WHILE_STOPPED = """
     verify /var/lib/quorate; export --from /var/lib/quorate
     recover --data-dir /var/lib/quorate --id 1
-    recover --force-new-cluster --data-dir /var/lib/quorate --id 1 --cluster-id my-cluster-2
+    recover --force-new-cluster --data-dir /var/lib/quorate --id 1 --cluster-id my-cluster-2 \
+        --client quorate-1:7001 --peer quorate-1:8001
 """
 TESTED_ELSEWHERE = {"serve", "restore", "cert", "acknowledge"}
 NOT_FOR_OPERATORS = {"up", "demo", "torture", "lab", "swarm", "check"}
