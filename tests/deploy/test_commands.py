@@ -4,6 +4,7 @@ import re
 import shlex
 import shutil
 
+import click
 import pytest
 from tests.deploy import deployments
 from tests.support.eventually import HANG_S, eventually
@@ -30,7 +31,8 @@ WHILE_STOPPED = """
     recover --force-new-cluster --data-dir /var/lib/quorate --id 1 --cluster-id my-cluster-2 \
         --client quorate-1:7001 --peer quorate-1:8001
 """
-TESTED_ELSEWHERE = {"serve", "restore", "cert", "acknowledge"}
+IN_OTHER_TESTS = {"serve", "restore", "cert"}
+NEEDS_A_FINDING = {"acknowledge"}
 NOT_FOR_OPERATORS = {"up", "demo", "torture", "lab", "swarm", "check"}
 
 
@@ -98,7 +100,8 @@ def test_kubernetes_restores_through_pipes(new_network):
 def test_every_command_for_operators(new_network):
     serving, stopped = commands_in(WHILE_SERVING), commands_in(WHILE_STOPPED)
     tried = {name for name, *_ in (*serving, *stopped)}
-    assert set(cli.list_commands(None)) == tried | TESTED_ELSEWHERE | NOT_FOR_OPERATORS
+    left_out = IN_OTHER_TESTS | NEEDS_A_FINDING | NOT_FOR_OPERATORS
+    assert set(cli.list_commands(click.Context(cli))) == tried | left_out
     machines = deployments.compose(new_network(3).hosts)
     nodes = [machine.start() for machine in machines]
     first = machines[0]

@@ -42,4 +42,5 @@ export function operate({ heading, text, fields = [], verb, isDangerous = false,
   );
   document.body.append(dialog);
   dialog.showModal();
+  if (isDangerous) close.focus(); // so that a second Enter does not confirm
 }
