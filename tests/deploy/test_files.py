@@ -1,5 +1,6 @@
 """The files in `deploy/`, judged by the schemas and checkers of the programs that read them."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -87,6 +88,13 @@ def test_image_has_the_present_version():
     (image,) = manifest("kustomization.yaml")["images"]
     project = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())["project"]
     assert image["newTag"] == project["version"]
+
+
+def test_unit_suits_an_archive_on_a_share():
+    unit = (DEPLOY / "systemd/quorate@.service").read_text()
+    settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+    assert "remote-fs.target" in settings["After"].split()
+    assert 0o666 & ~int(settings["UMask"], 8) == 0o640  # the group reads the archive
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="there is no systemd-analyze")
