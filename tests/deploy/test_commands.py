@@ -117,7 +117,7 @@ def test_every_command_for_operators(new_network):
 def test_trial_serves_only_when_allowed_to_be_insecure(new_network):
     (host,) = new_network(1).hosts
     container = deployments.trial(host)
-    refused = container.run(*deployments.image_command())
+    refused = container.run(*(word for word in container.command if word != "--insecure"))
     assert refused.returncode == 2
     assert "--insecure" in refused.stderr
     node = container.start()

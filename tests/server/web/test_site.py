@@ -30,6 +30,7 @@ def rows_of(port, key):
 def test_health_and_metrics(port):
     assert port.get("/livez").text == "alive"
     assert port.get("/readyz?verbose").text == "ready"
+    assert port.request("OPTIONS", "/readyz").text == "ready"  # as HAProxy asks by default
     metrics = port.get("/metrics")
     assert metrics.headers["Content-Type"].startswith("text/plain; version=0.0.4")
     assert "\nquorate_connected_clients " in metrics.text
