@@ -18,7 +18,8 @@ pytestmark = pytest.mark.long
 ROOT = Path(__file__).parents[2]
 OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*[a-z]\b(?![-{])")
 COMMAND_LINE = re.compile(r"(?:`|\n *(?:\$ )?)quorate ([a-z][^`|;\n]*)")
-OF_OTHER_PROGRAMS = {"--enable-optimizations", "--fix", "--sparse"}  # Python, Redis and tar
+FOREIGN_COMMAND_LINE = re.compile(r"`(?!quorate )[a-z][\w-]* --[^`]*`")
+OF_OTHER_PROGRAMS = {"--enable-optimizations", "--requirepass", "--sparse"}  # Python, Redis, tar
 
 
 @functools.cache
@@ -98,5 +99,10 @@ def test_command_lines_are_known():
 
 def test_options_in_the_source_belong_to_some_command():
     known = set().union(*commands().values(), OF_OTHER_PROGRAMS)
-    named = {(name, each) for name, text in texts_of_the_source() for each in OPTION.findall(text)}
+    named = {
+        (name, option)
+        for name, text in texts_of_the_source()
+        if " " in text  # a sentence, not an argument for a subprocess
+        for option in OPTION.findall(FOREIGN_COMMAND_LINE.sub("", text))
+    }
     assert {(name, option) for name, option in named if option not in known} == set()
