@@ -31,11 +31,11 @@ def _is_outdated() -> bool:
         return True
 
 
-def _hide_compiled_modules() -> None:
-    for folder in {
-        str(module.parent) for module in _PACKAGE.glob(f"*/**/*{EXTENSION_SUFFIXES[0]}")
-    }:
-        sys.path_importer_cache[folder] = FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
+def _source_finder(folder: str) -> FileFinder:
+    """A path hook that hides the compiled modules in the folders of this package."""
+    if not folder.startswith(f"{_PACKAGE}{os.sep}"):
+        raise ImportError("another hook finds the modules of this folder")
+    return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 
 def _reason_to_interpret() -> str:
@@ -48,7 +48,7 @@ def _reason_to_interpret() -> str:
         reason = "its source has changed, so run `make compile` again"
     else:
         return ""
-    _hide_compiled_modules()
+    sys.path_hooks.insert(0, _source_finder)
     return reason
 
 
