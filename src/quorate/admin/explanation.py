@@ -38,7 +38,7 @@ def explanation(
     if not statuses:
         text = "none of these nodes answers: start them, check the network, or correct --servers"
         lines = [text, *(f"  {error}" for error in errors.values())]
-        if any("did not answer" in error for error in errors.values()):
+        if any("did not answer" in e and not is_connection_refused(e) for e in errors.values()):
             lines.append("a node that runs and does not answer may wait for a disk that hangs")
         return lines, False
     leader = leader_among(statuses)

@@ -21,6 +21,7 @@ from quorate.cli.up.opening import (
 )
 from quorate.cli.up.restart_requests import request_restart
 from quorate.cli.up.watch import watch
+from quorate.client.drivers.notices import silence_notices
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES
 from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.replica.settings import NEVER
@@ -115,6 +116,7 @@ def up(
         _restart_dead(directory)
         return
     write_output_in_background()
+    silence_notices()  # this command reports a cluster that does not serve in its own words
     serve_options = [] if max_raft_state is None else [f"--max-raft-state={max_raft_state}"]
     if maxmemory is not None:
         serve_options.append(f"--maxmemory={maxmemory}")
@@ -183,7 +185,7 @@ async def _run(cluster: LocalCluster, directory: Path, found: LocalNodes) -> Non
             if member.id in cluster.running:
                 report_start(cluster, member.id)
             else:
-                click.echo(f"node {member.id}: {_why_not_started(cluster, node)}")
+                click.echo(f"node {member.id}: {_why_not_started(cluster, directory, node)}")
         for removed in found.removed:
             click.echo(f"node {removed}: not started, it was removed from the cluster")
         for waiting in found.waiting:
@@ -198,7 +200,7 @@ async def _run(cluster: LocalCluster, directory: Path, found: LocalNodes) -> Non
     click.echo("stopped")
 
 
-def _why_not_started(cluster: LocalCluster, node: LocalNode) -> str:
+def _why_not_started(cluster: LocalCluster, directory: Path, node: LocalNode) -> str:
     """Returns why this command does not start a member, and what the user has to run."""
     member = node.member
     if node.is_running:
@@ -209,7 +211,7 @@ def _why_not_started(cluster: LocalCluster, node: LocalNode) -> str:
     others = ",".join(m.client for m in cluster.members if m.id in cluster.running)
     join = serve_command(member, data_dir_of(cluster.directory, member.id), "--join", others)
     return (
-        f"not started, its data is not in {cluster.directory}. If the data is elsewhere, run "
+        f"not started, its data is not in {directory}. If the data is elsewhere, run "
         f"`{serve_command(member, 'DIRECTORY')}`. If it is lost, run `{join}`, then "
         f"`quorate member rejoin {member.client} --servers {others}`"
     )
