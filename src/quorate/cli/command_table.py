@@ -29,7 +29,8 @@ GROUPS = {
     },
     "Use the data": {
         "shell": ListedCommand(
-            "quorate.cli.shell.command", "Opens a prompt for commands such as GET greeting."
+            "quorate.cli.shell.command",
+            "Runs a command such as GET greeting, or opens a prompt for them.",
         ),
         "get": ListedCommand("quorate.cli.operations", "Prints the value of KEY."),
         "put": ListedCommand("quorate.cli.operations", "Sets KEY to VALUE."),

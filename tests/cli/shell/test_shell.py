@@ -36,6 +36,15 @@ EXEC
     ]
 
 
+def test_a_command_as_arguments(servers):
+    assert quorate("shell", servers, "RPUSH", "jobs", "two words", "it's", "-h").returncode == 0
+    ended = quorate("shell", servers, "lrange", "jobs", "0", "-1")
+    assert ended.stdout.splitlines() == [b'1) "two words"', b'2) "it\'s"', b'3) "-h"']
+    assert quorate("shell", servers, "INCR", "jobs").returncode == 1
+    ended = quorate("shell", servers, "RPUSH", "jobs", "more", servers)
+    assert error_of(ended).startswith("put --servers before the command RPUSH")
+
+
 def test_the_exit_status_tells_of_a_failure(servers):
     ended = quorate("shell", servers, stdin=b"SET word a\nINCR word\nECHO b")
     assert ended.returncode == 1

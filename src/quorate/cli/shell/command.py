@@ -1,7 +1,7 @@
 """`quorate shell`: sends what people type to a cluster, and shows the replies.
 
-With a terminal it has a prompt and completes commands and keys. Otherwise it reads one command
-from each line, for scripts.
+With a terminal it has a prompt and completes commands and keys. Scripts give one command as
+arguments, or one on each line of standard input.
 """
 
 import contextlib
@@ -9,7 +9,7 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import click
 import msgspec
@@ -43,16 +43,27 @@ _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
 """Commands with one reply for each argument."""
 
 
-@click.command()
-@cluster_options
-def shell(servers: tuple[str, ...], access: Access) -> int:
-    """Opens a prompt for commands such as GET greeting.
+def _check_words(ctx: click.Context, _: click.Parameter, words: tuple[str, ...]) -> list[bytes]:
+    """Refuses an option behind the command, which would else be stored, and in another cluster."""
+    options = {name for each in ctx.command.params for name in each.opts if name.startswith("--")}
+    for word in words:
+        if word.partition("=")[0] in options:
+            raise click.UsageError(f"put {word.partition('=')[0]} before the command {words[0]}")
+    return [os.fsencode(word) for word in words]
 
-    `help` lists the commands, `status` shows the nodes, Tab completes commands and keys, and Ctrl-D
-    ends the shell. Without a terminal, each line of standard input is a command. The exit status is
-    then 1 if a command failed, and 4 if the outcome of a write is unknown.
+
+@click.command(context_settings={"allow_interspersed_args": False})  # as in LRANGE jobs 0 -1
+@cluster_options
+@click.argument("words", metavar="[COMMAND]...", nargs=-1, callback=_check_words)
+def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
+    """Runs a command such as GET greeting, or opens a prompt for them.
+
+    At the prompt, `help` lists the commands, `status` shows the nodes, Tab completes commands and
+    keys, and Ctrl-D ends the shell. Without a terminal, each line of standard input is a command.
+    Except at the prompt, the exit status is 1 if a command failed, and 4 if the outcome of a write
+    is unknown.
     """
-    if sys.stdin is None:
+    if sys.stdin is None and not words:
         raise CommandFailure("there are no commands to read: standard input is closed")
     servers = check_one_cluster(servers, access)
     with contextlib.closing(ShellSession(servers, access)) as session:
@@ -60,10 +71,12 @@ def shell(servers: tuple[str, ...], access: Access) -> int:
             session.connect()
         except NoServerError as error:
             raise CommandFailure(str(error)) from error
+        if words:
+            return _Shell(session).run_script([words])
         if sys.stdin.isatty() and sys.stdout.isatty():
             _Shell(session).run_prompt()
             return 0
-        return _Shell(session).run_lines()
+        return _Shell(session).run_script(sys.stdin.buffer)
 
 
 class _Shell:
@@ -76,11 +89,11 @@ class _Shell:
         self._status = 0
         self._command = b""  # the command that waits for its reply
 
-    def run_lines(self) -> int:
-        """Executes the lines of standard input, and returns the exit status."""
+    def run_script(self, commands: Iterable[bytes | list[bytes]]) -> int:
+        """Executes commands, each a line or its words, and returns the exit status."""
         try:
-            for line in sys.stdin.buffer:
-                self._execute(line)
+            for command in commands:
+                self._execute(command)
         except EOFError:
             pass
         except NoServerError as error:
@@ -114,15 +127,15 @@ class _Shell:
         transaction = "(transaction)" if session.is_in_transaction else ""
         return f"{session.server or 'not connected'}{database}{transaction}> "
 
-    def _execute(self, line: bytes) -> None:
-        """Executes one line.
+    def _execute(self, command: bytes | list[bytes]) -> None:
+        """Executes a line, or the words of one.
 
         Raises:
-            EOFError: the line ends the shell.
+            EOFError: the command ends the shell.
             NoServerError: no node can execute it.
         """
         try:
-            words = split_line(line)
+            words = split_line(command) if isinstance(command, bytes) else command
         except ValueError as error:
             self._session.note_unsent()
             self._fail(error)
