@@ -44,6 +44,7 @@ nav:
       - Transactions: develop/transactions.md
       - Scripts: develop/scripts.md
       - Locks: develop/locks.md
+      - Testing your program: develop/testing.md
       - Embedding: develop/embedding.md
       - Programs:
           - Celery: develop/programs/celery.md
@@ -56,6 +57,7 @@ nav:
       - Deploy:
           - systemd: operate/deploy/systemd.md
           - Containers: operate/deploy/containers.md
+          - Commands in containers: operate/deploy/container-commands.md
           - Running a node: operate/deploy/nodes.md
           - Sizing and tuning: operate/deploy/sizing.md
           - Measuring your cluster: operate/deploy/bench.md

@@ -11,6 +11,7 @@ pytestmark = pytest.mark.processes
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
+    "../README.md": {"greeting": b"hello, world"},
     "start.md": {"visits": b"1"},
     "develop/clerk.md": {"greeting": b"hello, world", "history": b"order 17;"},
     "develop/locks.md": {"report": b"finished", "token:report": b"1", "lock:report": None},
@@ -23,7 +24,8 @@ PAGES = {
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_examples_run(shared_cluster, page):
+def test_examples_run(shared_cluster, page, monkeypatch):
+    monkeypatch.setenv("QUORATE_SERVERS", ",".join(shared_cluster.servers))
     program = "".join(re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(), re.DOTALL))
     program = re.sub(
         r"\b700([123])\b", lambda port: str(shared_cluster.port(int(port[1]))), program
