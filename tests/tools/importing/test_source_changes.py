@@ -5,7 +5,7 @@ import signal
 
 import pytest
 from tests.support.eventually import eventually
-from tests.tools.importing.sources import KINDS, Client, Import, running_source
+from tests.tools.importing.sources import KINDS, Client, Import, before_each, running_source
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -114,3 +114,23 @@ def test_zeros_of_a_failed_bitfield_arrive(target, kind):
         running.switch()
         assert target.must("STRLEN", "new") == 13
         assert target.contents() == source.contents()
+
+
+@pytest.mark.soak
+def test_flushall_right_after_the_snapshot(target):
+    """It kills Redis's child, and Redis sent a newline before it closed the link: no command."""
+    with running_source("--hz", 1, "--dynamic-hz", "no") as source, source.another() as other:
+
+        def flush_once_the_snapshot_is_sent():
+            if other.info("sync_full") == "1" and other.info("sync_partial_ok") == "0":
+                other.must("FLUSHALL")
+                other.must("SET", "k", 1)
+                eventually(lambda: other.info("connected_slaves") == "0", "it closes the link")
+
+        with (
+            before_each(b"ACK", source.port, flush_once_the_snapshot_is_sent) as port,
+            Import(f"127.0.0.1:{port}", target.servers) as running,
+        ):
+            eventually(lambda: source.info("sync_partial_ok") == "1", "the import resumes")
+            running.switch()
+    assert target.must("GET", "k") == b"1"

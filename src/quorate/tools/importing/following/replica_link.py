@@ -66,6 +66,7 @@ class ReplicaLink:
         self._connection: ImportConnection | None = None
         self._buffer = b""
         self._received = 0  # the offset of the last byte in the spool
+        self._has_changes = False
         self._failure: ImportFailedError | OSError | None = None
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name="replica", daemon=True)
@@ -194,7 +195,12 @@ class ReplicaLink:
         reported, reported_at, heard_at = -1, 0.0, time.monotonic()
         while not self._closing.is_set():
             now = time.monotonic()
+            if not self._has_changes:
+                # If its child is killed after the snapshot, as by `FLUSHALL`, Redis may send one
+                # more empty line before it closes the link. Its offsets do not count that line.
+                data = data.lstrip(b"\n")
             if data:
+                self._has_changes = True
                 self._spool.write(data)
                 self._received, heard_at = self._received + len(data), now
             elif now - heard_at > SILENCE_S or self._watch.is_shutting_down:
