@@ -55,6 +55,7 @@ nav:
   - Operate:
       - Overview: operate/index.md
       - Deploy:
+          - On one machine: operate/deploy/local.md
           - systemd: operate/deploy/systemd.md
           - Containers: operate/deploy/containers.md
           - Commands in containers: operate/deploy/container-commands.md

@@ -492,6 +492,8 @@ def test_voters_that_hang_are_named_when_there_is_no_leader():
     assert not serves
     (line,) = (line for line in lines if "hangs" in line)
     assert line.startswith("node 1 is connected to other nodes, but does not answer this machine")
+
+
 def test_a_refused_connection_is_no_sign_of_a_disk_that_hangs():
     for cause, hangs in (("Connection refused", False), ("timed out", True)):
         lines, _ = explanation([], {"a:1": f"a:1 did not answer: {cause}"})

@@ -30,7 +30,7 @@ GROUPS = {
     "Use the data": {
         "shell": ListedCommand(
             "quorate.cli.shell.command",
-            "Runs a command such as GET greeting, or opens a prompt for them.",
+            "Runs a command such as GET greeting, or opens a prompt.",
         ),
         "get": ListedCommand("quorate.cli.operations", "Prints the value of KEY."),
         "put": ListedCommand("quorate.cli.operations", "Sets KEY to VALUE."),

@@ -56,7 +56,7 @@ def _check_words(ctx: click.Context, _: click.Parameter, words: tuple[str, ...])
 @cluster_options
 @click.argument("words", metavar="[COMMAND]...", nargs=-1, callback=_check_words)
 def shell(servers: tuple[str, ...], access: Access, words: list[bytes]) -> int:
-    """Runs a command such as GET greeting, or opens a prompt for them.
+    """Runs a command such as GET greeting, or opens a prompt.
 
     At the prompt, `help` lists the commands, `status` shows the nodes, Tab completes commands and
     keys, and Ctrl-D ends the shell. Without a terminal, each line of standard input is a command.
