@@ -310,7 +310,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the archive lacks the writes of more than a minute."
+          summary: "{{ $labels.instance }}: the archive lacks the writes of more than a minute plus twice `--archive-period-s`."
           action: "Unless a snapshot is being copied, the store is too slow or hangs: check it."
 
       - alert: QuorateArchiveWithoutSnapshots
