@@ -13,8 +13,8 @@ export const counted = (count, noun) => `${number(count)} ${plural(count, noun)}
 
 export const size = known((bytes) => {
   const power = Math.min(3, Math.floor(Math.log2(bytes || 1) / 10));
-  const value = (bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 });
-  return `${value} ${["B", "KiB", "MiB", "GiB"][power]}`;
+  const value = bytes / 1024 ** power;
+  return `${value.toLocaleString("en", { maximumFractionDigits: value < 100 ? 1 : 0 })} ${["B", "KiB", "MiB", "GiB"][power]}`;
 });
 
 export const duration = known((seconds) => {
