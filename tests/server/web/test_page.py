@@ -128,6 +128,12 @@ def test_changing_keys(browser, single, port):
     confirm(browser, "saved")
     assert client.get(b"a:\xff") == every_byte + b"!"
 
+    browser.click("button", "Edit")
+    browser.driver.execute_script("arguments[0].value = 'x'.repeat(2e5)", browser.find("textarea"))
+    browser.click("dialog .primary")
+    browser.find("dialog .notice.bad", "too large for the page")
+    browser.press(Keys.ESCAPE)
+
     browser.click("button", "Time to live")
     browser.press("9000")
     confirm(browser, "is set")

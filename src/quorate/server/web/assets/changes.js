@@ -13,7 +13,10 @@ const named = ({ database, key }) =>
 const ttlField = (seconds) => h("label", "Seconds to live",
   h("input", { name: "ttl", type: "number", min: 1, max: 1e12, placeholder: "for ever", value: seconds }));
 const ttlOf = (form) => (form.get("ttl") === "" ? null : Number(form.get("ttl")));
-const change = (name, { database, key }, parameters) => order(name, { database, key: fromText(key), ...parameters });
+const change = (name, { database, key }, parameters) =>
+  order(name, { database, key: fromText(key), ...parameters }).catch((error) => {
+    throw error.status === 413 ? new Error("That is too large for the page: use `quorate put`.") : error;
+  });
 
 /** Calls `onCreated` with the name of the new key, as the list shows it. */
 export function createString(database, prefix, onCreated) {
