@@ -8,7 +8,8 @@ ACCESS_ADVICE = {
     "NOPERM": "give another --user, or allow it with ACL SETUSER",
     "accepts only TLS": "give --tls-dir, --ca or --tls",
     "does not speak TLS": "leave out --tls-dir, --ca, --tls and rediss://",
-    "authority that has signed it": "give --tls-dir or --ca",
+    "authority that has signed it": "give --tls-dir or --ca; if the node has --tls-public-cert, "
+    "give --tls instead",
     "asks for a certificate": "give --cert and --key",
 }
 

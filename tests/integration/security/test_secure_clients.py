@@ -166,7 +166,8 @@ def test_command(cluster, line, output):
     assert (ended.returncode, ended.stderr) == (0, b"")
     assert output in ended.stdout
     assert "(give --tls-dir, --ca or --tls)" in error_of(run(cluster, line, TLS_DIR=""))
-    assert "(give --tls-dir or --ca)" in error_of(run(cluster, f"{line} --tls", TLS_DIR=""))
+    advice = "(give --tls-dir or --ca; if the node has --tls-public-cert, give --tls instead)"
+    assert advice in error_of(run(cluster, f"{line} --tls", TLS_DIR=""))
 
 
 @pytest.mark.long

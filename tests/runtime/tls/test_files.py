@@ -1,4 +1,4 @@
-"""Nodes and clients read files for TLS in every usual form, and name the slip in the others."""
+"""Nodes and clients read files for TLS in every usual form, and name the mistake in the others."""
 
 import base64
 import gzip
@@ -93,6 +93,22 @@ def test_usual_forms(tmp_path, form):
     files = save(tmp_path, **FORMS[form])
     _, server = shake_hands(client_context(**files), node_with(**files).contexts.from_clients)
     assert server.certificate().addresses == (HOST,)
+
+
+def test_authority_in_a_chain_file_is_not_trusted(tmp_path):
+    stray = make("Stray", None, AUTHORITY)
+    files = save(tmp_path, cert=CHAIN + pem(stray), key=KEY + pem(stray))
+    contexts, client = node_with(**files).contexts, client_context(**files)
+    other = save(tmp_path, ca=pem(ROOT, stray), **issued(stray, FOR_HOST, chain=[stray]))
+    foreign = node_with(**other).contexts
+    for connecting, accepting in (
+        (foreign.to_peers, contexts.from_peers),
+        (foreign.as_client, contexts.from_clients),
+        (contexts.to_peers, foreign.from_peers),
+        (client, foreign.from_clients),
+    ):
+        with pytest.raises(ssl.SSLCertVerificationError):
+            shake_hands(connecting, accepting)
 
 
 def test_redis_py_checks_as_nodes_do(tmp_path):
@@ -193,7 +209,7 @@ AS_NAME = x509.SubjectAlternativeName([x509.DNSName(HOST)])
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_node_names_the_slip_in_its_chain(tmp_path, contents, message):
+def test_node_names_the_mistake_in_its_chain(tmp_path, contents, message):
     with pytest.raises(CertificateError, match=message):
         node_with(**save(tmp_path, **contents))
 

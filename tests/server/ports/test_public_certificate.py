@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import ssl
 
 import pytest
 from tests.runtime.tls.pki import FOR_HOST, HOST, ISSUING, ROOT, SERVER_ONLY, make, pem, shake_hands
@@ -20,7 +21,7 @@ def node_with(folder, extensions=(FOR_HOST, SERVER_ONLY), **options):
     CertificateAuthority.create(folder).issue_node("c", 1, [HOST])
     public = make("db", ISSUING, *extensions, **options)
     (folder / "root.pem").write_bytes(pem(ROOT))
-    (folder / "fullchain.pem").write_bytes(pem(public, ISSUING))
+    (folder / "fullchain.pem").write_bytes(pem(public, ISSUING, ROOT))
     (folder / "privkey.pem").write_bytes(public.key_bytes())
     files = {"public_cert": folder / "fullchain.pem", "public_key": folder / "privkey.pem"}
     return NodeTls(TlsSettings(directory=folder, **files), 1, f"{HOST}:1")
@@ -38,6 +39,18 @@ async def test_each_caller_gets_the_certificate_that_it_trusts(tmp_path):
             reader, writer = await asyncio.open_connection(*address, ssl=context)
             assert await reader.readexactly(3) == b"TLS"
             writer.transport.abort()
+
+
+def test_it_identifies_no_peer(tmp_path):
+    contexts = node_with(tmp_path, extensions=[FOR_HOST]).contexts  # also fit for clientAuth
+    holder = client_context(*(tmp_path / n for n in ("ca.crt", "fullchain.pem", "privkey.pem")))
+    for connecting, accepting in (
+        (holder, contexts.from_peers),
+        (contexts.to_peers, contexts.from_clients),
+        (contexts.as_client, contexts.from_clients),
+    ):
+        with pytest.raises(ssl.SSLCertVerificationError):
+            shake_hands(connecting, accepting)
 
 
 def test_choice_waits_for_the_whole_hello(tmp_path):

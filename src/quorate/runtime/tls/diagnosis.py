@@ -1,8 +1,8 @@
-"""Finds the slip in a node's own files, once OpenSSL has refused its certificate.
+"""Finds the mistake in a node's own files, once OpenSSL has refused its certificate.
 
 OpenSSL decides whether a certificate is good. It says "certificate has expired" for any certificate
-of the chain, and "unable to get local issuer certificate" for four different slips. This module
-only tells them apart.
+of the chain, and "unable to get local issuer certificate" for four different mistakes. This
+module only tells them apart.
 """
 
 import ssl
@@ -50,15 +50,15 @@ class Diagnosis:
         self._chain = chain_of(presented, trusted)
 
     def explain(self, error: ssl.SSLCertVerificationError) -> str:
-        """Returns the message: the file, OpenSSL's reason, the slip, and what to do."""
-        find_slip = {
+        """Returns the message: the file, OpenSSL's reason, the mistake, and what to do."""
+        find_mistake = {
             Distrust.TIME: self._wrong_time,
             Distrust.UNKNOWN_AUTHORITY: self._missing_authority,
             Distrust.NO_AUTHORITY: self._false_authority,
             Distrust.PURPOSE: self._wrong_purpose,
         }.get(Distrust.of(error), str)
-        slip = find_slip() or advice_on_distrust(error)
-        return f"{self._cert} is not trusted ({error.verify_message}): {slip}"
+        mistake = find_mistake() or advice_on_distrust(error)
+        return f"{self._cert} is not trusted ({error.verify_message}): {mistake}"
 
     def _wrong_time(self) -> str:
         now = datetime.now(UTC)
@@ -116,16 +116,16 @@ class Diagnosis:
             lacking = [name for name, oid in needed.items() if allowed and oid not in allowed]
             if not lacking:
                 continue
-            slip = f"{self._name(held)} lacks the extended key usage {' and '.join(lacking)}"
+            mistake = f"{self._name(held)} lacks the extended key usage {' and '.join(lacking)}"
             if self._is_public:
-                return f"{slip}: issue it again"
-            slip += ", and that of a node has to allow both serverAuth and clientAuth"
+                return f"{mistake}: issue it again"
+            mistake += ", and that of a node has to allow both serverAuth and clientAuth"
             if lacking == ["clientAuth"]:
-                slip += (
+                mistake += (
                     ". If its authority issues only serverAuth, give it as --tls-public-cert, and "
                     "make certificates for the links between nodes with `quorate cert`"
                 )
-            return slip
+            return mistake
         return ""
 
     def _name(self, held: x509.Certificate) -> str:
