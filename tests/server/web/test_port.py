@@ -82,6 +82,7 @@ def test_pipeline_is_answered_in_order():
     ("request_bytes", "status"),
     [
         (b"*1\r\n$4\r\nPING\r\n\r\n", 400),
+        (b"*1\r\n$4\r\nPING\r\n", 400),
         (b"\x16\x03\x01\x02\x00", 400),
         (b"GET / HTTP/1.1\r\n\r\n", 400),
         (b"GET /" + b"x" * 4 * MAX_HEAD_BYTES, 431),

@@ -26,6 +26,7 @@ CLIENT_TIMEOUT_S = 20.0
 """How long a client may take to send its next request, or to read `SEND_BYTES`."""
 SEND_BYTES = 64 * 1024
 
+_NOT_HTTP = "this port expects HTTP, with headers of limited size. Clients use another port"
 _COMMON_HEADERS = (
     ("Cache-Control", "no-store"),
     (
@@ -109,10 +110,12 @@ class HttpConnection:
     async def _next_event(self) -> object:
         try:
             while (event := self._http.next_event()) is h11.NEED_DATA:
+                # A Redis client would wait forever: its commands lack the empty line of a request.
+                if self._http.their_state is h11.IDLE and self._http.trailing_data[0][:1] == b"*":
+                    raise HttpError(HTTPStatus.BAD_REQUEST, _NOT_HTTP)
                 self._http.receive_data(await self._stream.receive())
         except h11.RemoteProtocolError as error:
-            text = "this port expects HTTP, with headers of limited size. Clients use another port"
-            raise HttpError(error.error_status_hint, text) from error
+            raise HttpError(error.error_status_hint, _NOT_HTTP) from error
         return event
 
     async def _send(self, response: HttpResponse) -> None:
