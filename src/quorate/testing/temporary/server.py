@@ -24,6 +24,7 @@ def _resume_when_stdin_closes() -> None:
 
 
 if __name__ == "__main__":
-    _resume_when_stdin_closes()
+    if sys.platform == "linux":  # other systems have no F_SETSIG
+        _resume_when_stdin_closes()
     table = ProxyTable.load(Path(sys.argv.pop(1)))
     main(ServerEnvironment(connect_address=table.proxy_address))

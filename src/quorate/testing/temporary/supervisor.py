@@ -173,7 +173,7 @@ class Supervisor:
         self._require(node, "pause", "running")
         pid = self._local.pid(node)
         os.kill(pid, signal.SIGSTOP)
-        os.waitid(os.P_PID, pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222 - at once
+        os.waitpid(pid, os.WUNTRACED)  # noqa: ASYNC222 - it returns at once
         self._paused.add(node)
 
     async def resume(self, node: NodeId) -> None:
