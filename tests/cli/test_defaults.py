@@ -61,6 +61,12 @@ def test_without_a_cluster_a_command_says_how_to_start_one(run):
     assert "start a cluster with `quorate up`" in ended.stderr
 
 
+@pytest.mark.soak
+def test_without_a_cluster_an_operation_warns_once(run):
+    ended = run("quorate get --timeout 4 k")
+    assert ended.stderr.count("quorate: warning: ") == 1
+
+
 @pytest.mark.long
 def test_a_forgotten_option_changes_no_cluster_of_other_machines(run):
     ended = run(f"""

@@ -16,6 +16,7 @@ from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.default_servers import no_default_node_runs
 from quorate.cli.common.parameters import Seconds, WholeNumber
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.access import Access
@@ -201,8 +202,8 @@ def _missing(key: bytes) -> CommandFailure:
 
 @contextlib.contextmanager
 def _warnings_on_stderr() -> Iterator[None]:
-    """Prints what the Clerk logs while it keeps trying."""
-    handler = logging.StreamHandler(sys.stderr)
+    """Prints what the Clerk logs while it keeps trying, unless the command has warned already."""
+    handler = logging.NullHandler() if no_default_node_runs() else logging.StreamHandler(sys.stderr)
     handler.setFormatter(logging.Formatter("quorate: warning: %(message)s"))
     log.addHandler(handler)
     try:

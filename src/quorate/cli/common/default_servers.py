@@ -27,9 +27,13 @@ def uses_default_servers() -> bool:
     return click.get_current_context().get_parameter_source("servers") is ParameterSource.DEFAULT
 
 
+def no_default_node_runs() -> bool:
+    """Whether the default servers apply, and no program has any of their ports."""
+    return uses_default_servers() and all(is_free(parse_address(s).port) for s in DEFAULT_SERVERS)
+
+
 def warn_if_no_default_node_runs() -> None:
-    """Prints a warning if the default servers apply, and no program has any of their ports."""
-    if uses_default_servers() and all(is_free(parse_address(s).port) for s in DEFAULT_SERVERS):
+    if no_default_node_runs():
         click.echo(
             f"quorate: warning: no node runs at {','.join(DEFAULT_SERVERS)}: start a cluster with "
             f"`quorate up`. For another cluster, {_NAME_THE_CLUSTER}",
