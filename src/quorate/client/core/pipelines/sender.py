@@ -71,13 +71,15 @@ class Sender:
         """Sends commands that may be executed any number of times."""
         replies: list[Any] = []
         while True:
-            result = yield from self.exchange(commands[len(replies) :])
+            answered = len(replies)
+            result = yield from self.exchange(commands[answered:])
             cause = result.failure
             for reply in result.replies:
                 if is_busy(reply):
                     cause = reply
                     break
                 replies.append(reply)
+            if len(replies) > answered:
                 self._failover.note_progress()
             if cause is None:
                 return replies
