@@ -41,18 +41,15 @@ def test_one_warning_a_reminder_each_minute_and_one_line_at_the_end():
 
 def test_failover_from_a_frozen_node_is_silent():
     watch = OutageWatch()
-    watch.was_reached = True
     assert fail(watch, 0) == []  # failures of an earlier call do not count
     assert fail(watch, 106, ["a:1"], since_s=100) == fail(watch, 109, ["b:1"], since_s=100) == []
     watch.note_served(109 * SECOND)
     assert taken(watch) == []
 
 
-@pytest.mark.parametrize(("was_reached", "warned_at_s"), [(False, 4), (True, 10)])
-def test_long_wait_is_reported_before_all_addresses_were_tried(was_reached, warned_at_s):
+def test_long_wait_is_reported_before_all_addresses_were_tried():
     watch = OutageWatch()
-    watch.was_reached = was_reached
-    assert [at_s for at_s in range(20) if fail(watch, at_s, ["a:1"])] == [warned_at_s]
+    assert [at_s for at_s in range(20) if fail(watch, at_s, ["a:1"])] == [10]
 
 
 def test_cluster_that_comes_and_goes_floods_no_log():
@@ -67,6 +64,9 @@ def test_default_port_of_redis_is_reported_at_once():
     address = ["localhost:6379"]
     (line,) = fail(OutageWatch(), 0, address, known=address)
     assert line.endswith("as in quorate.Redis(port=7001)")
+    watch = OutageWatch()
+    watch.note_served(SECOND)  # a node does run there
+    assert fail(watch, 2, address, known=address) == []
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_default_port_of_redis_is_reported_at_once():
         ("Error 111 connecting to a:1. Connect call failed", "connection refused", "`quorate up`"),
         ("Error -2 connecting to a:1. Name or service not known.", "no such host", "names"),
         ("the name a cannot be looked up: no answer in time", "no such host", "names"),
-        ("Timeout reading from socket", "no answer", "web console"),
+        ("Timeout reading from socket", "no answer", "firewall"),
         (TimeoutError(), "no answer", "firewall"),
         ("Connection closed by server.", "it closes the connection", "--client"),
         ("Protocol error: b'H' does not begin a reply", "it is no Quorate node", "for clients"),
@@ -106,13 +106,15 @@ def test_clerk_warns_while_it_keeps_trying():
     assert taken(clerk.outages)[0].startswith("a Quorate node serves again")
 
 
-def test_clerk_does_not_read_from_redis():
+def test_clerk_reads_from_redis_with_one_warning():
     unknown = ErrorReply("ERR", "unknown command")
     clerk = ScriptedClerk(["a:1"])
     clerk.clusters["a:1"] = unknown
-    clerk.call(get("k"), timeout=1)
-    clerk.connected()
-    clerk.reply(unknown, unknown)
-    assert clerk.reply(unknown, unknown) == ["disconnect"]
-    clerk.wait(1)
-    assert "a:1: it is no Quorate node, but Redis" in str(clerk.errors[1])
+    clerk.call(get("k"))
+    for _ in range(2):
+        clerk.connected()
+        assert clerk.reply(*[unknown] * 5)[-1] == "> GET k"
+        clerk.lost()
+        clerk.wait()
+    (warning,) = clerk.outages.notices
+    assert warning.startswith("a:1: it is no Quorate node, but Redis")

@@ -34,7 +34,7 @@ _CAUSES = (  # the most useful advice first
         "More than half of the nodes must run and reach each other: `quorate explain` says what "
         "is missing",
     ),
-    _Cause(re.escape(IS_REDIS), IS_REDIS, "Give the client addresses of Quorate's nodes"),
+    _Cause(re.escape(IS_REDIS), IS_REDIS, "Give the addresses of Quorate's nodes"),
     _Cause(
         r"protocol error",
         "it is no Quorate node, or the port of a node's web console",
@@ -56,8 +56,7 @@ _CAUSES = (  # the most useful advice first
     _Cause(
         r"time(d )?out|no answer|no reply|does not answer|no route to host|is unreachable|^$",
         "no answer",
-        "Check that the nodes run, that no firewall blocks them, and that these are their ports "
-        "for clients, not those of the web console",
+        "Check that the nodes run, and that no firewall blocks them",
     ),
 )
 

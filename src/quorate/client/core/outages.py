@@ -8,14 +8,12 @@ a call that has waited much longer is reported before all addresses were tried.
 from collections import deque
 from collections.abc import Sequence
 
-from quorate.client.core.causes import advice_on, describe_failures, is_default_of_redis
+from quorate.client.core.causes import IS_REDIS, advice_on, describe_failures, is_default_of_redis
 
 MIN_WAIT_US = 2_000_000
 """How long a call waits before a warning, if every address has failed."""
 MAX_WAIT_US = 10_000_000
 """After this long, any failure is reported. It is twice the time that a frozen node costs."""
-MAX_FIRST_WAIT_US = 4_000_000
-"""Replaces `MAX_WAIT_US` until a node has been reached once: the addresses may be wrong."""
 REMINDER_US = 60_000_000
 """The time between two warnings about one outage."""
 MIN_INTERVAL_US = 10_000_000
@@ -31,12 +29,11 @@ class OutageWatch:
 
     Attributes:
         notices: the lines that a driver has yet to log, the oldest first.
-        was_reached: whether a client has ever connected to a node. The clients set it.
     """
 
     def __init__(self) -> None:
         self.notices: deque[str] = deque(maxlen=_MAX_NOTICES)
-        self.was_reached = False
+        self._redis_addresses: set[str] = set()
         self._failures: dict[str, tuple[int, str]] = {}  # the time and text of the last one
         self._served_at = 0
         self._warned_at: int | None = None
@@ -44,6 +41,13 @@ class OutageWatch:
 
     def note_failure(self, address: str, failure: object, now: int) -> None:
         self._failures[address] = now, str(failure)
+
+    def note_redis(self, address: str) -> None:
+        """Adds one warning about a server that answers a Clerk's reads, but is no Quorate node."""
+        if address not in self._redis_addresses:
+            self._redis_addresses.add(address)
+            advice = advice_on({address: IS_REDIS})
+            self.notices.append(f"{address}: {IS_REDIS}, so a Clerk can only read there. {advice}")
 
     def check(self, addresses: Sequence[str], *, waiting_since: int, now: int) -> None:
         """Adds a warning if one is due. A client calls this after a failure, if it tries again.
@@ -82,8 +86,8 @@ class OutageWatch:
             self.notices.append(f"a Quorate node serves again, after {seconds} s")
 
     def _patience_us(self, addresses: Sequence[str], failed: int) -> int:
-        is_new = not self.was_reached
         if failed < len(addresses):
-            return MAX_FIRST_WAIT_US if is_new else MAX_WAIT_US
-        # The program has probably given no address, and waiting will not help.
-        return 0 if is_new and all(map(is_default_of_redis, addresses)) else MIN_WAIT_US
+            return MAX_WAIT_US
+        if not self._served_at and all(map(is_default_of_redis, addresses)):
+            return 0  # the program has probably given no address, and waiting will not help
+        return MIN_WAIT_US

@@ -269,7 +269,10 @@ class ServerConnections:
             outgoing = self._outgoing.setdefault(greeting.number, [])
             outgoing += [each.arguments() for each in queries]
         elif "unknown command" in str(reply):  # every release has the last query
-            objection = IS_REDIS
+            if own is not None and own.is_always_known:
+                objection = IS_REDIS
+            else:  # programs of release 0.2 may read there
+                self._outages.note_redis(greeting.server)
         elif own is not None and own.is_always_known:  # this user may not ask for its name
             objection = f"it is of an earlier release, so it does not belong to cluster {own}"
         if objection is not None:
@@ -524,7 +527,6 @@ class ServerConnections:
     def _serve(self, chosen: Greeting | Standby, now: int) -> None:
         """Sends all further calls to this node, and ends the other attempts."""
         del self._attempts[chosen.number]
-        self._outages.was_reached = True
         self._access_failures.reset()
         for attempt in list(self._attempts.values()):
             if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:

@@ -113,8 +113,9 @@ class Failover:
 
     def begin(self, now: int, *, is_linked: bool) -> None:
         """Begins a call."""
-        self.now, self._cancelled_at = now, None
-        self._restart_timeout()
+        self.now = self._progress_at = now
+        self._cancelled_at = None
+        self._backoff.reset()
         self._search.resume(now)
         if not is_linked:
             self.unlink()
@@ -122,9 +123,6 @@ class Failover:
     def note_progress(self) -> None:
         """Restarts the timeout, so that a long pipeline does not time out while it progresses."""
         self.outages.note_served(self.now)
-        self._restart_timeout()
-
-    def _restart_timeout(self) -> None:
         self._progress_at = self.now
         self._backoff.reset()
 
@@ -218,7 +216,6 @@ class Failover:
             yield from self._recognize_redis(address, result)
         if result.failure is None:
             self._address, self._asked_at = address, self.now
-            self.outages.was_reached = True
         else:
             self._cluster.avoid(address)
         return result
