@@ -6,10 +6,13 @@ import json
 import socketserver
 import threading
 
+import msgspec
 import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import error_of
 
+from quorate.admin.errors import CommandFailure
+from quorate.cli.cluster.status import pid_of_leader
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
 
@@ -233,6 +236,15 @@ def test_status_gives_the_pid_of_the_leader(cluster):
     follower = next(server for server in cluster.servers if server != leader.client_address)
     ended = quorate("status", f"--servers={follower}", "--leader-pid")
     assert ended.stdout == b"%d\n" % cluster.pid(leader.id)
+
+
+def test_a_pid_that_means_another_node_here_is_refused(cluster):
+    """Process ids repeat among containers."""
+    leader = asyncio.run(cluster.wait_until_serving())
+    other = next(node for node in cluster.running if node != leader.id)
+    elsewhere = msgspec.structs.replace(leader, pid=cluster.pid(other))
+    with pytest.raises(CommandFailure, match="may be on another machine, in a container"):
+        pid_of_leader({leader.client_address: elsewhere})
 
 
 def test_status_as_a_table(cluster, servers):

@@ -89,11 +89,13 @@ class ClusterReport(NamedTuple):
     Attributes:
         nodes: a report for each of them.
         members: the members of their cluster; none if no member has answered.
+        statuses: the answers of the nodes that this machine reaches, by the address that was asked.
         errors: why this machine cannot reach a node, by its address.
     """
 
     nodes: list[NodeReport]
     members: Sequence[MemberStatus]
+    statuses: dict[str, NodeStatus]
     errors: dict[str, str]
 
 
@@ -132,7 +134,7 @@ async def ask_nodes(
     forwarded = await ask_through([*found], sorted(unreachable), timeout_s=timeout_s, access=access)
     by_address = {status.client_address: status for status in forwarded} | found
     nodes = [_report(s, by_address.get(s), reachable=s in found) for s in answers]
-    return ClusterReport(nodes, members, errors)
+    return ClusterReport(nodes, members, found, errors)
 
 
 def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:

@@ -2,15 +2,15 @@
 
 import asyncio
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import IO
 
 import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure
+from quorate.admin.one_cluster import common_cluster
 from quorate.cli.cluster.node_reports import ClusterReport, NodeReport, ask_nodes
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.default_servers import uses_default_servers
@@ -24,13 +24,12 @@ from quorate.cli.common.formatting import (
 from quorate.cli.common.parameters import answer_timeout_option
 from quorate.cli.up.advice import advice_on_dead_nodes
 from quorate.client.connection.access import Access
+from quorate.client.connection.ask import leader_among
 from quorate.node.findings.durations import format_duration
 from quorate.node.findings.summary import summarize
-from quorate.protocol.addresses import is_loopback
-from quorate.protocol.status import (
-    CertificateStatus,
-    SnapshotProgress,
-)
+from quorate.protocol.addresses import is_loopback, parse_address
+from quorate.protocol.status import CertificateStatus, NodeStatus, SnapshotProgress
+from quorate.runtime.net.local_ports import is_listening
 from quorate.wire.announcement import LEVELS
 
 
@@ -46,7 +45,7 @@ from quorate.wire.announcement import LEVELS
 @click.option(
     "--leader-pid",
     is_flag=True,
-    help="Print only the process id of the leader, if it runs on this machine.",
+    help="Print only the process id of the leader, if it serves on a loopback address here.",
 )
 def status(
     *, servers: tuple[str, ...], access: Access, timeout: float, as_json: bool, leader_pid: bool
@@ -67,7 +66,7 @@ def status(
         click.echo(msgspec.json.format(msgspec.json.encode(seen.nodes)))
     _check_answered(seen)
     if leader_pid:
-        click.echo(_pid_of_leader(seen))
+        click.echo(pid_of_leader(seen.statuses))
 
 
 def show_status(servers: Sequence[str], access: Access, timeout_s: float) -> None:
@@ -111,21 +110,24 @@ def _print_text(seen: ClusterReport) -> None:
         click.echo("".join(f"\n{line}" for line in lines))
 
 
-def _pid_of_leader(seen: ClusterReport) -> int:
-    """Returns a number that is safe to give to `kill`: it must not mean another process here."""
-    leaders = [report for report in seen.nodes if report.role == "leader"]
-    leader = max(leaders, key=lambda report: report.term or 0, default=None)
-    if leader is None or leader.pid is None:
-        raise CommandFailure("there is no leader: try again in a second, or run `quorate explain`")
-    try:
-        arguments = Path(f"/proc/{leader.pid}/cmdline").read_bytes().split(b"\0")
-    except OSError:
-        arguments = []
-    is_node = b"serve" in arguments and any(b"quorate" in argument for argument in arguments)
-    if not is_node or not is_loopback(leader.client_address):
+def pid_of_leader(statuses: Mapping[str, NodeStatus]) -> int:
+    """Returns a number that is safe to give to `kill`.
+
+    A node behind a tunnel or in a container has a number that means another process here, perhaps
+    another node. So the process has to own the port at which the leader has answered.
+
+    Args:
+        statuses: the answers of the nodes, by the address that was asked.
+    """
+    common_cluster(statuses.values())
+    leader = leader_among(list(statuses.values()))
+    if leader is None:
+        raise CommandFailure("no leader answers: try again in a second, or run `quorate explain`")
+    asked = next(address for address, each in statuses.items() if each is leader)
+    if not is_loopback(asked) or not is_listening(leader.pid, parse_address(asked).port):
         raise CommandFailure(
-            f"node {leader.id} leads at {leader.client_address}, and its process {leader.pid} may "
-            "be on another machine or in a container: stop it there"
+            f"node {leader.id} leads at {asked}, but its process {leader.pid} may be on another "
+            "machine, in a container or of another user: stop it where it runs"
         )
     return leader.pid
 

@@ -1,10 +1,12 @@
 """Finds and reserves free TCP ports of this machine's loopback address."""
 
 import atexit
+import contextlib
 import random
 import socket
 import time
 from collections import deque
+from pathlib import Path
 
 LOOPBACK = "127.0.0.1"
 
@@ -13,6 +15,7 @@ LOOPBACK = "127.0.0.1"
 _CHOICE = range(15_000, 32_000)
 _POLL_S = 0.05
 _MAX_RESERVED = 64
+_LISTEN_STATE = "0A"  # in /proc/net/tcp
 _reserved: deque[socket.socket] = deque()
 
 
@@ -39,6 +42,26 @@ def becomes_free(port: int, *, within_s: float) -> bool:
             return False
         time.sleep(_POLL_S)
     return True
+
+
+def is_listening(pid: int, port: int) -> bool:
+    """Whether a process listens on a TCP port of this process's network; False if unknown.
+
+    Only Linux shows that, and only to the process's user and to root.
+    """
+    listeners = set()
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(OSError):
+            for line in Path("/proc/net", table).read_text().splitlines()[1:]:
+                _, address, _, state, _, _, _, _, _, inode, *_ = line.split()
+                if state == _LISTEN_STATE and address.endswith(f":{port:04X}"):
+                    listeners.add(f"socket:[{inode}]")
+    with contextlib.suppress(OSError):
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):  # closed meanwhile
+                if str(descriptor.readlink()) in listeners:
+                    return True
+    return False
 
 
 def free_ports(count: int) -> list[int]:
