@@ -8,6 +8,9 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import HANG_S, QUORATE, error_of
 
+from quorate.cli.up.advice import DEFAULT_DIRECTORY, first_steps
+from quorate.protocol.addresses import DEFAULT_SERVERS
+
 pytestmark = pytest.mark.processes
 
 ISOLATED = ("unshare", "--map-root-user", "--net", "sh", "-c")
@@ -83,6 +86,15 @@ def test_a_variable_turns_the_defaults_of_serve_off(run, tmp_path):
     assert ended.returncode == 2
     assert "Missing option '--id'. For a trial with one node, add --single" in ended.stderr
     assert not list(tmp_path.iterdir())
+
+
+def test_the_first_steps_override_a_variable_for_another_cluster(monkeypatch):
+    monkeypatch.delenv("QUORATE_SERVERS", raising=False)
+    assert "export" not in first_steps(DEFAULT_DIRECTORY, DEFAULT_SERVERS)
+    monkeypatch.setenv("QUORATE_SERVERS", "db.test:7001")
+    assert "export QUORATE_SERVERS=127.0.0.1:7001," in first_steps(
+        DEFAULT_DIRECTORY, DEFAULT_SERVERS
+    )
 
 
 @pytest.mark.soak

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 from tests.support.running import free_base_port
 
+from quorate.admin.errors import CommandFailure
 from quorate.cli.up.opening import open_cluster
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
@@ -60,6 +61,14 @@ def test_the_directories_of_several_members(tmp_path):
     for node in (1, 3):
         make(tmp_path / f"data-{node}", members, node=node)
     assert data_dirs(tmp_path) == [tmp_path / "data-1", None, tmp_path / "data-3"]
+
+
+def test_more_nodes_are_added_where_the_next_start_finds_them(tmp_path):
+    make(tmp_path, members_at("127.0.0.1", 1))
+    with contextlib.ExitStack() as lock, pytest.raises(CommandFailure) as raised:
+        open_cluster(tmp_path, None, 3, lock)
+    assert "has 1 node, not 3" in str(raised.value)
+    assert f"`quorate serve --id 2 --data-dir {tmp_path}/up/node-2/data " in str(raised.value)
 
 
 def test_several_clusters(tmp_path):

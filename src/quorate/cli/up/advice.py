@@ -1,5 +1,6 @@
 """The commands that `quorate up`, `status` and `explain` suggest for a local cluster."""
 
+import os
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -21,7 +22,7 @@ def restart_command(directory: Path) -> str:
 
 
 def advice_on_dead_nodes(members: Sequence[MemberStatus], errors: Mapping[str, str]) -> list[str]:
-    """Returns a line on how to start local members that do not run; none if there are none.
+    """Returns a line on how to start the local members that do not run, if there are any.
 
     Args:
         members: the members of a cluster.
@@ -50,7 +51,8 @@ def first_steps(directory: Path, servers: Sequence[str]) -> str:
         steps[restart_command(directory)] = "bring it back"
     width = max(len(command) for command in steps if "--dir" not in command)
     lines = [f"{command:{width}}  # {purpose}" for command, purpose in steps.items()]
-    if servers[0] != DEFAULT_SERVERS[0]:
+    # A variable that is set here is likely set in the second terminal too, for another cluster.
+    if servers[0] != DEFAULT_SERVERS[0] or os.environ.get(SERVERS_VARIABLE):
         lines.insert(0, f"export {SERVERS_VARIABLE}={shlex.quote(','.join(servers))}")
     commands = "".join(f"  {line}\n" for line in lines)
     return (

@@ -9,11 +9,13 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.protocol.addresses import DEFAULT_PORT, DEFAULT_SERVERS, is_loopback, parse_address
-from quorate.runtime.net.local_ports import becomes_free
+from quorate.raft.configuration import NodeId
+from quorate.runtime.net.local_ports import LOOPBACK, becomes_free
 from quorate.tools.local_cluster.cluster_file import (
     ClusterFile,
     LocalClusterError,
     LocalMember,
+    data_dir_of,
     locked,
     make_directory,
     own_directory,
@@ -42,15 +44,15 @@ def open_cluster(
         lock.enter_context(locked(own, wait_s=_RELEASE_TIMEOUT_S))
     is_new = False
     if kept := ClusterFile.load(directory):
-        _check_is_same(directory, kept, base_port, nodes)
         file, found = kept, find_nodes(directory, kept, wait_s=_RELEASE_TIMEOUT_S)
     elif adopted := adopt_nodes(directory, wait_s=_RELEASE_TIMEOUT_S):
         file, found = adopted
-        _check_is_same(directory, file, base_port, nodes)
     else:
         refuse_other_data(directory)
         file, is_new = _new_cluster(base_port or DEFAULT_PORT, nodes or DEFAULT_NODES), True
         found = find_nodes(directory, file, wait_s=0.0)
+    _check_nodes(directory, file, found, nodes)
+    _check_base_port(directory, file, base_port)
     _check_can_start(directory, found.members)
     _check_ports(found.members, is_new=is_new)
     if not is_locked:
@@ -86,16 +88,34 @@ def _new_cluster(base_port: int, nodes: int) -> ClusterFile:
     return ClusterFile.of_ports(client_ports, [port + PEER_PORT_DISTANCE for port in client_ports])
 
 
-def _check_is_same(
-    directory: Path, kept: ClusterFile, base_port: int | None, nodes: int | None
-) -> None:
-    kept_port = parse_address(kept.members[0].client).port
-    if nodes not in {None, len(kept.members)}:
-        raise CommandFailure(
-            f"the cluster in {directory} has {len(kept.members)} nodes, not {nodes}: remove "
-            "--nodes, or choose another --dir. `quorate member add` adds a node to a cluster",
-            ExitStatus.USAGE,
-        )
+def _check_nodes(directory: Path, file: ClusterFile, found: LocalNodes, nodes: int | None) -> None:
+    """Accepts the current number of members, and that of the command that made the cluster."""
+    count = len(found.members)
+    if nodes is None or nodes in {count, len(file.members)}:
+        return
+    can_grow = nodes > count and all(_is_private(node.member) for node in found.members)
+    raise CommandFailure(
+        f"the cluster in {directory} has {count} node{'s' if count > 1 else ''}, not {nodes}: "
+        "remove --nodes, or choose another --dir"
+        + (f". {_how_to_add_node(directory, found)}" if can_grow else ""),
+        ExitStatus.USAGE,
+    )
+
+
+def _how_to_add_node(directory: Path, found: LocalNodes) -> str:
+    last = max((node.member for node in found.members), key=lambda member: member.id)
+    node = NodeId(max([last.id, *found.removed]) + 1)
+    client, peer = (f"{LOOPBACK}:{parse_address(a).port + 1}" for a in (last.client, last.peer))
+    data_dir = data_dir_of(own_directory(directory), node)
+    serve = serve_command(LocalMember(node, client, peer), data_dir, "--join", last.client)
+    return (
+        f"To add a node while the cluster runs, start `{serve}`, then run `quorate member add "
+        f"{client} --servers {last.client}`. The next `quorate up` starts that node too"
+    )
+
+
+def _check_base_port(directory: Path, file: ClusterFile, base_port: int | None) -> None:
+    kept_port = parse_address(file.members[0].client).port
     if base_port not in {None, kept_port}:
         raise CommandFailure(
             f"the cluster in {directory} has base port {kept_port}, not {base_port}: remove "
