@@ -21,8 +21,11 @@ def data(tmp_path):
 
 
 def start(path):
-    with naming_misplaced_data(path), DirectoryDisk(path) as disk:
+    """Returns the warnings."""
+    warnings = []
+    with naming_misplaced_data(path, warnings.append), DirectoryDisk(path) as disk:
         Store.open(disk, segment_size=4096).close()
+    return warnings
 
 
 def refusal(path):
@@ -33,9 +36,18 @@ def refusal(path):
 
 def test_litter_and_spare_copies_do_no_harm(data):
     (data / "lost+found").mkdir()
-    for name in (".DS_Store", f"._{LOG}", f"{LOG}.gz", f"{IDENTITY}.gz", "0000000000.wal.gz"):
+    for name in (".DS_Store", f"._{LOG}", f"{LOG}.gz", f"{IDENTITY}.gz", f"{LOG}.bak"):
         (data / name).write_bytes(gzip.compress(b"?"))
-    start(data)
+    assert start(data) == []
+
+
+@pytest.mark.parametrize(
+    "name", ["0000000000.wal", "0000000007.wal", "users", "0000000000000009-00000001.snapshot"]
+)
+def test_node_starts_without_a_compressed_file_that_it_can_miss(data, name):
+    (data / f"{name}.gz").write_bytes(gzip.compress(b"?"))
+    (warning,) = start(data)
+    assert f"{name}.gz is compressed with gzip" in warning
 
 
 @pytest.mark.parametrize("name", [LOG, IDENTITY])
@@ -48,17 +60,36 @@ def test_compressed_file_is_named(data, name, ending):
     assert "join" not in refusal(data)
 
 
-def test_compressed_end_of_the_log_stops_the_node(data):
+@pytest.mark.parametrize(
+    "name", ["{}.wal.gz", "{}.wal.1", "{}.wal-20261226.gz", "{}.7z", "{} (1).wal", ".{}.wal.Xq3f"]
+)
+def test_renamed_end_of_the_log_stops_the_node(data, name):
     """The rest is a valid log, and the node would have started without its latest writes."""
-    (data / "0000000002.wal.gz").write_bytes(gzip.compress(b"?"))
+    (data / name.format("0000000002")).write_bytes(gzip.compress(b"?"))
     assert "the node needs 0000000002.wal" in refusal(data)
+
+
+def test_renamed_only_segment_is_named(data):
+    (data / LOG).rename(data / "0000000005.wal.1")
+    assert "the node needs 0000000005.wal" in refusal(data)
+
+
+def test_emptied_end_of_the_log_stops_the_node(data):
+    """As logrotate leaves it, or a copy to a full disk."""
+    (data / "0000000002.wal").touch()
+    assert "0000000002.wal is empty" in refusal(data)
+
+
+def test_compressed_mark_of_quarantine_stops_the_node(data):
+    (data / "quarantine.json.gz").write_bytes(gzip.compress(b"?"))
+    assert "the node needs quarantine.json" in refusal(data)
 
 
 def test_wrong_level_names_the_right_one(data):
     assert refusal(data.parent).endswith(f"further down: give {data}")
     assert refusal(data / "missing").endswith(f"{data}, is a node's data directory: give that")
     warnings = []
-    with naming_misplaced_data(data.parent, warn=warnings.append):
+    with naming_misplaced_data(data.parent, warnings.append, may_create=True):
         assert [line.endswith(f"give {data}") for line in warnings] == [True]
 
 

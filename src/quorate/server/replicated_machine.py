@@ -33,7 +33,7 @@ from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import ApplyError
 from quorate.replica.state_machine import StateMachine
-from quorate.runtime.files.data_directory import check_is_unpacked
+from quorate.runtime.files.data_directory import check_needed_files
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.config import ServerConfig
@@ -190,7 +190,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
             tls = NodeTls(config.tls, config.node, config.peer_address)
             tls.set_cluster(self._cluster)
         peers = enter(closing(await listen((config.peer_address,), kind="peer")))
-        check_is_unpacked(Path(config.data_dir))
+        check_needed_files(Path(config.data_dir))
         disk = enter(DirectoryDisk(config.data_dir, create=True))
         if not has_identity(disk):
             initialize_store(config, disk, tls, self._cluster)

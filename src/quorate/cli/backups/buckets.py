@@ -2,11 +2,9 @@
 
 from typing import NamedTuple, Self
 
-import click
-
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.object_store import NoSuchObjectError, ObjectStore
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.progress_line import print_warning
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.stores.names import is_name
 from quorate.runtime.stores.retries import Patience
@@ -17,15 +15,10 @@ FIRST_CONTACT_S = 15.0
 """The same before the server's first answer: its address may be wrong."""
 
 
-def _report_wait(text: str) -> None:
-    ProgressLine().close()
-    click.echo(f"quorate: warning: {text}", err=True)
-
-
 def open_patient_store(location: str) -> ObjectStore:
     """Like `open_store`, but raises `CommandFailure`."""
     try:
-        return open_store(location, Patience(STORE_TIMEOUT_S, FIRST_CONTACT_S, _report_wait))
+        return open_store(location, Patience(STORE_TIMEOUT_S, FIRST_CONTACT_S, print_warning))
     except ValueError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
 

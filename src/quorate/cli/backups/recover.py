@@ -15,6 +15,7 @@ from quorate.cli.backups.new_cluster import next_steps, read_new_cluster
 from quorate.cli.backups.recover_skip import PlaceType, check_skips, recover_without
 from quorate.cli.common.formatting import print_plain_table
 from quorate.cli.common.parameters import Directory, NodeNumber
+from quorate.cli.common.progress_line import print_warning
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.failures import Place
 from quorate.runtime.files.data_directory import naming_misplaced_data
@@ -105,9 +106,9 @@ def recover(
             "the addresses of its only node"
         )
     try:
-        with naming_misplaced_data(data_dir), DirectoryDisk(data_dir) as disk:
+        with naming_misplaced_data(data_dir, print_warning), DirectoryDisk(data_dir) as disk:
             if text := warning_of_quarantine(disk):
-                click.echo(f"quorate: warning: {text}", err=True)
+                print_warning(text)
             member = None
             if cluster_id is not None and client is not None and peer is not None:
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))

@@ -21,7 +21,7 @@ from quorate.archive.replay import Replay
 from quorate.cli.backups.buckets import BucketObject, is_bucket, open_patient_store
 from quorate.cli.backups.source_files import STANDARD_INPUT, Unpacker, is_named_like_backup
 from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.progress_line import ProgressLine, print_warning
 from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
@@ -146,8 +146,8 @@ def _open_folder(
     if (plain := unpacker.unpack_folder(folder)) != folder:
         disk = stack.enter_context(_lock(plain))
     if text := warning_of_quarantine(disk):
-        click.echo(f"quorate: warning: {text}", err=True)
-    with naming_misplaced_data(plain):
+        print_warning(text)
+    with naming_misplaced_data(plain, print_warning):
         return NodeData(disk)
 
 
@@ -224,11 +224,10 @@ def show_point_in_time(point: PointInTime | None, remarks: tuple[str, ...] = ())
 def warn_of_future_date(date_ms: int) -> None:
     """Warns if the date of a state is ahead of this machine's clock: one of them is wrong."""
     if (ahead_ms := date_ms - wall_clock_ms()) > TOLERANCE_MS:
-        click.echo(
-            f"quorate: warning: the date of this state is {describe_difference(ahead_ms)} this "
-            "machine's clock, and so are the deadlines of its keys. If the clock is right, run "
-            "`quorate date` on the cluster, and on one that is restored from this state",
-            err=True,
+        print_warning(
+            f"the date of this state is {describe_difference(ahead_ms)} this machine's clock, and "
+            "so are the deadlines of its keys. If the clock is right, run `quorate date` on the "
+            "cluster, and on one that is restored from this state"
         )
 
 
@@ -246,18 +245,17 @@ def _replay(source: Source, point: PointInTime | None) -> Replay:
         replay = source.replay(located)
         replay.remarks = remarks
         for text in (*source.damage, *doubts_about_log(source, replay.index)):
-            click.echo(f"quorate: warning: {text}", err=True)
+            print_warning(text)
         return replay
     with showing_progress(source):
         replay = replay_to_point_in_time(source, point or LATEST, clock_ms=wall_clock_ms())
     if point is not None and point.date_ms is not None and replay.state.level < Since.DATES:
-        click.echo(
-            "quorate: warning: the cluster had level 1, whose entries have no dates of their own: "
-            "around an outage, the moment can be wrong by its length",
-            err=True,
+        print_warning(
+            "the cluster had level 1, whose entries have no dates of their own: around an outage, "
+            "the moment can be wrong by its length"
         )
     for text in source.damage:
-        click.echo(f"quorate: warning: {text}. Other files had the same data", err=True)
+        print_warning(f"{text}. Other files had the same data")
     return replay
 
 

@@ -33,3 +33,9 @@ class ProgressLine:
     def close(self) -> None:
         """Removes the line."""
         self.show("")
+
+
+def print_warning(text: str) -> None:
+    """Prints a warning on standard error, in place of a progress line if there is one."""
+    ProgressLine().close()
+    click.echo(f"quorate: warning: {text}", err=True)

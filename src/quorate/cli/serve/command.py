@@ -432,7 +432,7 @@ def serve(
     run = run_rejoining if rejoin else run_server
     may_create = config.initialize is not None or bool(config.join)
     try:
-        with naming_misplaced_data(Path(config.data_dir), warn=log.warning if may_create else None):
+        with naming_misplaced_data(Path(config.data_dir), log.warning, may_create=may_create):
             run_healable(run, config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,

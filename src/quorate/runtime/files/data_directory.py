@@ -1,8 +1,8 @@
 """Names what a copy, a backup job or a wrong path has left in a data directory.
 
 `storage` knows only its own file names. It takes a directory with compressed files for an empty or
-damaged one, and advises starting again without data. It cannot even notice that the last segment
-of the log was compressed, and the node would forget writes that it has acknowledged.
+damaged one, and advises starting again without data. It cannot notice that the last segment of the
+log was renamed or emptied, and the node would forget writes that it has acknowledged.
 
 Nothing here changes a file, and a file or folder that cannot be read is skipped.
 """
@@ -26,15 +26,18 @@ from quorate.storage.errors import (
     StorageError,
 )
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.quarantine import FILE_NAME as QUARANTINE_NAME
+from quorate.storage.segments import segment_name
 
-MAX_NAMED = 3
+_MAX_NAMED = 3
 """How many files or folders one message names."""
 _MAX_EXAMINED = 200
 """How many entries of a folder are looked into; a wrong path can lead to a huge one."""
 _MAX_DEPTH = 3
 """How far below a directory the real one is looked for, as in `var/lib/quorate`."""
 
-_NUMBERED = r"\d{10}\.wal|\d{16,}-\d{8,}\.snapshot"
+_SEGMENT = r"(\d{10})\.wal"
+_NUMBERED = rf"{_SEGMENT}|\d{{16,}}-\d{{8,}}\.snapshot"
 _is_numbered = re.compile(_NUMBERED).fullmatch
 _is_node_file = re.compile(rf"{_NUMBERED}|identity\.json|quarantine\.json|users").fullmatch
 _packing = re.compile(r"(?:\.(?:gz|bz2|xz|zst|lz4|zip|gpg|age|enc))+$").search
@@ -43,7 +46,7 @@ _OWN_OR_DAMAGED = {FileKind.LOG, FileKind.SNAPSHOT, FileKind.ZEROS}
 
 
 class MisplacedDataError(StorageError):
-    """A node's files are packed, or elsewhere. No data needs to be lost."""
+    """A node's files are packed, renamed, emptied, or in another folder."""
 
 
 def unpacked_name(name: str) -> str:
@@ -86,7 +89,7 @@ def describe_contents(directory: Path) -> str:
     if archives := find_below(directory, LABEL, depth=1):
         return f"{archives[0]} is an archive: `quorate restore` makes a data directory from it"
     files = [directory / name for name in names[:_MAX_EXAMINED]]
-    return "; ".join(map(_describe, list(filter(_has_foreign_content, files))[-MAX_NAMED:]))
+    return "; ".join(map(_describe, list(filter(_has_foreign_content, files))[-_MAX_NAMED:]))
 
 
 def describe_incomplete_copy(directory: Path) -> str:
@@ -114,31 +117,67 @@ def describe_owner(directory: Path) -> str:
 
 def one_of(paths: list[Path]) -> str:
     """Returns the paths as the end of a sentence that asks for one of them."""
-    named = ", ".join(map(str, paths[:MAX_NAMED])) + (", ..." if len(paths) > MAX_NAMED else "")
+    named = ", ".join(map(str, paths[:_MAX_NAMED])) + (", ..." if len(paths) > _MAX_NAMED else "")
     return named if len(paths) == 1 else f"one of {named}"
 
 
-def check_is_unpacked(directory: Path) -> None:
-    """Raises `MisplacedDataError` if a file is packed, and a node might not notice that."""
-    if needed := [path for path in packed_files(directory) if not _has_successor(path)]:
-        raise MisplacedDataError(_describe_packed(needed))
+def check_needed_files(directory: Path) -> None:
+    """Raises `MisplacedDataError` if a node would start without a file that it must not miss.
+
+    These are the identity, the mark of quarantine, and the last segment of the log. `storage`
+    notices any other loss, and replaces a snapshot or the copy of the users.
+    """
+    names = _names(directory)
+    number = _last_segment(names, re.fullmatch)
+    last, following = segment_name(number), segment_name(number + 1)
+    if not number and IDENTITY_NAME in names:  # every segment may have been renamed
+        following = segment_name(_last_segment(names, re.match))
+    needed, packed = {IDENTITY_NAME, QUARANTINE_NAME, last, following}, packed_files(directory)
+    packed.sort(key=lambda path: unpacked_name(path.name) not in needed)
+    if packed and unpacked_name(packed[0].name) in needed:
+        raise MisplacedDataError(_describe_packed(packed))
+    if not number and IDENTITY_NAME not in names:
+        return
+    has_number = re.compile(rf"(?<!\d){Path(following).stem}(?!\d)").search
+    if renamed := next(filter(has_number, _all_names(directory)), None):
+        raise MisplacedDataError(
+            f"the node needs {following}, the end of its log, but there is only "
+            f"{directory / renamed}: put the file back under its name, unpacked. If it is not of "
+            "this log, move it out of the directory"
+        )
+    # A segment gets its name only after its header is durable, so no crash leaves an empty one.
+    if number > 1 and _kind(directory / last) is FileKind.EMPTY:
+        raise MisplacedDataError(
+            f"{directory / last} is empty, so the log lacks its last writes: put the file back as "
+            "it was. If it is lost, let the node rejoin on an empty directory; only if no other "
+            "node has the data, remove the file"
+        )
+
+
+def _last_segment(names: list[str], match: Callable[[str, str], re.Match[str] | None]) -> int:
+    """Returns the highest number in the names that match a segment's; 0 if there is none."""
+    return max((int(found[1]) for name in names if (found := match(_SEGMENT, name))), default=0)
 
 
 @contextlib.contextmanager
 def naming_misplaced_data(
-    directory: Path, *, warn: Callable[[str], None] | None = None
+    directory: Path, warn: Callable[[str], None], *, may_create: bool = False
 ) -> Iterator[None]:
     """Checks a data directory before its use, and adds what is wrong with it to errors.
 
     Args:
         directory: the data directory, which need not exist.
-        warn: for a caller that begins without data if it finds none; receives what is there.
+        warn: receives a line about data that will not be used.
+        may_create: whether the caller begins without data if it finds none.
 
     Raises:
-        MisplacedDataError: a file that the node needs is packed.
+        MisplacedDataError: see `check_needed_files`.
     """
-    check_is_unpacked(directory)
-    if warn is not None and _kind(directory) is None and (contents := describe_contents(directory)):
+    check_needed_files(directory)
+    if packed := packed_files(directory):
+        named = "; ".join(map(_describe_packing, packed[-_MAX_NAMED:]))
+        warn(f"the node does not read packed files; {named}")
+    elif may_create and _kind(directory) is None and (contents := describe_contents(directory)):
         warn(f"{directory} holds no data of a node, so the node begins without any; {contents}")
     try:
         yield
@@ -166,11 +205,15 @@ def _explain_failure(directory: Path, error: StorageError) -> str:
     return ""
 
 
-def _names(directory: Path) -> list[str]:
+def _all_names(directory: Path) -> list[str]:
     try:
-        return sorted(each.name for each in directory.iterdir() if not _is_litter(each.name))
+        return sorted(each.name for each in directory.iterdir())
     except OSError:
         return []
+
+
+def _names(directory: Path) -> list[str]:
+    return [name for name in _all_names(directory) if not _is_litter(name)]
 
 
 def _kind(path: Path) -> FileKind | None:
@@ -188,14 +231,6 @@ def _has_foreign_content(path: Path) -> bool:
     return kind is not None and bool(kind.advice) and kind not in _OWN_OR_DAMAGED
 
 
-def _has_successor(packed: Path) -> bool:
-    """Whether a later file may have replaced it. `storage` notices if it is still needed."""
-    name = unpacked_name(packed.name)
-    later = [each for each in _names(packed.parent) if _is_numbered(each) and each > name]
-    is_renamed = name != packed.name and _is_numbered(name) is not None
-    return is_renamed and any(Path(each).suffix == Path(name).suffix for each in later)
-
-
 def _describe(path: Path) -> str:
     try:
         return f"{path} is {describe_file(path)}"
@@ -207,11 +242,14 @@ def _describe_if_file(path: Path) -> str:
     return "" if _kind(path) is None else _describe(path)
 
 
+def _describe_packing(path: Path) -> str:
+    return f"{path} is {(_kind(path) or FileKind.BINARY).describe()}"
+
+
 def _describe_packed(paths: list[Path]) -> str:
-    kind = _kind(paths[0]) or FileKind.BINARY
     others = f" In all, {len(paths)} of its files are packed." if paths[1:] else ""
     return (
-        f"the node needs {unpacked_name(paths[0].name)}, but {paths[0]} is {kind.describe()}."
+        f"the node needs {unpacked_name(paths[0].name)}, but {_describe_packing(paths[0])}."
         f"{others} Delete nothing, and keep jobs that compress files out of this directory"
     )
 
