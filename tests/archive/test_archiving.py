@@ -89,6 +89,18 @@ def test_another_node_takes_over_from_a_dead_writer(start_cluster, bucket, tmp_p
         assert restored_digest(bucket.location, index, tmp_path) == digest
 
 
+@pytest.mark.soak
+def test_takeover_of_a_full_piece_does_not_wait_for_a_long_period(start_cluster, tmp_path):
+    folder = tmp_path / "archive"
+    cluster = start_cluster(serve_options=(f"--archive={folder}", "--archive-period-s=3600"))
+    cluster.kill(eventually(lambda: writers(cluster), "a node writes")[0])
+    with Clerk(cluster.servers) as clerk:
+        for _ in range(5):
+            clerk.put("key", "x" * 1_000_000)
+    wait_until_archived(cluster, max(each.commit_index for each in cluster.statuses().values()))
+    assert "restorable: index 1 " in check_is_whole(folder)
+
+
 def test_log_is_held_through_an_outage_and_a_restart(start_cluster, tmp_path):
     folder = tmp_path / "archive"
     cluster = start_cluster(nodes=1, serve_options=(*SMALL_LOG, f"--archive={folder}"))

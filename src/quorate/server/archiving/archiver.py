@@ -25,6 +25,7 @@ from quorate.server.archiving.settings import (
     STANDBY_S,
     WRITER_LISTING_S,
     ArchiveSettings,
+    standby_s,
 )
 from quorate.server.archiving.snapshot_copier import SnapshotCopier
 from quorate.server.process.setup import report_failure
@@ -61,7 +62,7 @@ class Archiver:
         self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
         self._rounds = Attempts("log")
         self._period_s = settings.period_s
-        self._patience_s = settings.standby_s(node.raft.me)
+        self._standby_s = standby_s(node.raft.me)
         self._idle_listing_s = settings.idle_listing_s
         self._listed_at_s = self._complete_at_s = _now_s()
         self._task: asyncio.Task[None]
@@ -110,7 +111,7 @@ class Archiver:
             elif await self._rounds.run(self._round()):
                 await self._wait_for_entries()
             else:
-                await asyncio.sleep(STANDBY_S if self._log.is_writer else self._patience_s)
+                await asyncio.sleep(STANDBY_S if self._log.is_writer else self._standby_s)
         self._log.is_writer = False
         self._node.replica.hold_log(after=sys.maxsize)
 
@@ -134,8 +135,7 @@ class Archiver:
                 await self._list()
             elif copier.logged_index >= min(due, copier.view.last_index):
                 # Otherwise the writer has skipped entries that it did not have.
-                await asyncio.sleep(self._patience_s)
-                await self._list()
+                await self._wait_for_writer(due)
             if copier.logged_index < due:
                 copier.is_writer = True
                 log.info("this node writes the archive from index %d on", copier.logged_index + 1)
@@ -143,6 +143,24 @@ class Archiver:
         await self._losses.follow(copier.view)
         if copier.view.restorable_index >= due:
             self._complete_at_s = began_at_s
+
+    async def _wait_for_writer(self, due: int) -> None:
+        """Waits and lists until the archive has this index, or the writer is overdue.
+
+        A full piece is due at once, whatever the period. Waiting a long period for it would make
+        the held log outgrow its limit, and a takeover would then leave a gap.
+        """
+        copier = self._log
+        left_s = self._standby_s + (self._period_s - DEFAULT_PERIOD_S)
+        while left_s > 0:
+            is_piece_due, pause_s = copier.has_full_piece, min(left_s, self._standby_s)
+            await asyncio.sleep(pause_s)
+            left_s -= pause_s
+            if is_piece_due or left_s <= 0:
+                logged_before = copier.logged_index
+                await self._list()
+                if not logged_before < copier.logged_index < due:
+                    return
 
     async def _last_round(self) -> None:
         await self._list()

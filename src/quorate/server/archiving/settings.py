@@ -19,6 +19,11 @@ FINAL_WRITE_TIMEOUT_S = 3.0
 """How long a stopping node tries to archive its last entries."""
 
 
+def standby_s(node: int) -> float:
+    """Returns `STANDBY_S` for a node. Nodes differ, so that only one takes over."""
+    return STANDBY_S * (1 + (node - 1) % 5 / 10)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiveSettings:
     """The options of an archive.
@@ -34,10 +39,6 @@ class ArchiveSettings:
     hold_bytes: int = 0
     keep_ms: int | None = None
     period_s: float = DEFAULT_PERIOD_S
-
-    def standby_s(self, node: int) -> float:
-        """How long a node leaves entries to the writer. Nodes differ, so only one takes over."""
-        return STANDBY_S * (1 + (node - 1) % 5 / 10) + self.period_s - DEFAULT_PERIOD_S
 
     @property
     def idle_listing_s(self) -> float:
