@@ -106,6 +106,7 @@ class Source:
         self.is_in_cluster = False
         self.slots: frozenset[int] | None = None
         self._connection: ImportConnection | None = None
+        self._readonly_reply: object = None
 
     def close(self) -> None:
         if self._connection is not None:
@@ -156,6 +157,11 @@ class Source:
         if not self.owns(key):
             raise slots_have_moved(f"{self.address} has {named(key)} of another shard")
 
+    def allows(self, *arguments: bytes) -> bool:
+        """Whether the user may run a command, which is tried."""
+        (reply,) = self.call([list(arguments)])
+        return not (isinstance(reply, Exception) and str(reply).startswith("NOPERM"))
+
     def info(self, section: bytes) -> dict[str, str]:
         return fields_of(self.ask(b"INFO", section))
 
@@ -167,7 +173,7 @@ class Source:
                 if self._connection is None:
                     self._connection = ImportConnection(self.address, self.access, SILENCE_S)
                     if self.is_in_cluster and self.is_replica:  # else it redirects to its master
-                        _checked(self._connection.call([[b"READONLY"]])[0], b"READONLY")
+                        (self._readonly_reply,) = self._connection.call([[b"READONLY"]])
                 replies = self._connection.call(commands)
                 for reply in replies:
                     if isinstance(reply, Exception):
@@ -184,6 +190,7 @@ class Source:
         if error.startswith(("LOADING", "BUSY ", "CLUSTERDOWN")):
             raise ConnectionError(error)  # temporary, like an outage
         if error.startswith(_REDIRECTIONS):
+            _checked(self._readonly_reply, b"READONLY")  # a refusal matters only when keys are read
             raise slots_have_moved(f"{self.address} answers {error}")
 
     def ask(self, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from quorate.protocol.addresses import parse_address
 from quorate.tools.importing.reports import ImportFailedError
 from quorate.tools.importing.slots import SLOTS, OwnLine, Shard, own_line_in, shards_in
-from quorate.tools.importing.source import Source, slots_have_moved
+from quorate.tools.importing.source import Source, fields_of, slots_have_moved
 
 
 class Shards:
@@ -25,6 +25,7 @@ class Shards:
         self._given = given
         self._sources = [given]
         self._layout: dict[str, frozenset[int]] = {}
+        self._only_counts_shards = False
 
     def __iter__(self) -> Iterator[Source]:
         return iter(self._sources)
@@ -45,6 +46,10 @@ class Shards:
         given = self._given
         given.connect()
         if not given.is_in_cluster:
+            return
+        if not given.allows(b"CLUSTER", b"SLOTS") and given.allows(b"CLUSTER", b"INFO"):
+            self._only_counts_shards = True  # which is enough for a single shard
+            self.check_slots()
             return
         shards, given_id = _shards_of(given), _own_line_of(given).node_id
         if (served := sum(len(shard.slots) for shard in shards)) < SLOTS:
@@ -83,11 +88,21 @@ class Shards:
 
     def check_slots(self) -> None:
         """Raises an error if any server knows of a slot that is moving, or has another master."""
+        if self._only_counts_shards:
+            _check_is_one_shard(self._given)
         for source in self._sources if self._layout else []:
             if moving := _own_line_of(source).moving_slots:
                 raise slots_have_moved(f"{source.address} is moving slot {moving[0]}")
             if _layout_of(_shards_of(source)) != self._layout:
                 raise slots_have_moved(f"{source.address} names other masters for some slots")
+
+
+def _check_is_one_shard(source: Source) -> None:
+    if fields_of(source.ask(b"CLUSTER", b"INFO")).get("cluster_size") not in {"0", "1"}:
+        raise ImportFailedError(
+            f"the source {source.address} is a node of a Redis Cluster with several shards: allow "
+            "its user +cluster|slots +cluster|nodes on each master"
+        )
 
 
 def _shards_of(source: Source) -> list[Shard]:
