@@ -117,7 +117,12 @@ def backup(
 def _temporary_backup(download: Download) -> Iterator[tuple[SavedBackup, BinaryIO]]:
     """Yields a checked backup. Its file has no name by then, so not even a kill leaves it."""
     with tempfile.TemporaryDirectory(prefix="quorate-backup-", dir=temporary_folder()) as folder:
-        saved = download(Path(folder))
+        try:
+            saved = download(Path(folder))
+        except CommandFailure as failure:
+            if not isinstance(failure.__cause__, OSError):
+                raise
+            raise CommandFailure(f"{failure}. TMPDIR chooses the folder") from failure
         file = saved.path.open("rb")
     with file:
         yield saved, file

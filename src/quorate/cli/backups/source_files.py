@@ -5,6 +5,7 @@ folder. The source is never changed, and what cannot be unpacked is named for wh
 """
 
 import contextlib
+import errno
 import io
 import os
 import stat
@@ -25,6 +26,7 @@ from quorate.runtime.files.data_directory import (
     packed_files,
     unpacked_name,
 )
+from quorate.runtime.files.free_space import free_bytes
 from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
@@ -45,6 +47,8 @@ _MAX_NESTING = 2
 """How many tar or zip files may lie around a backup."""
 _MAX_DEPTH = 32
 """How many folders in such a file may lie around the data."""
+_SPARED_SHARE = 0.1
+"""The space that stays free, as a share of what was unpacked."""
 _CHUNK_BYTES = 1024 * 1024
 
 
@@ -60,6 +64,7 @@ class Unpacker:
         self._name = name
         self._stack = stack
         self._folders: list[Path] = []
+        self._written_bytes = 0
 
     def without_temporary_names(self, text: str) -> str:
         """Returns a message in which unpacked files are named as parts of the source."""
@@ -134,9 +139,8 @@ class Unpacker:
     def _extract(self, content: Unpacked) -> Path:
         folder = self._new_folder()
         for member in members_of(content):
-            parts = [part for part in member.name.split("/") if part not in {"", ".", ".."}]
-            if parts and not parts[-1].startswith("._"):  # macOS keeps attributes in such files
-                self._save(member.stream, folder.joinpath(*parts))
+            if not member.is_metadata:
+                self._save(member.stream, folder / member.path)
         return folder
 
     def _find_source(self, folder: Path, nesting: int) -> BackupContents | Path:
@@ -183,9 +187,17 @@ class Unpacker:
     def _copy(self, source: IO[bytes], target: IO[bytes]) -> None:
         while chunk := source.read(_CHUNK_BYTES):
             with self._writing():
+                self._check_room(len(chunk))
                 rest = memoryview(chunk)
                 while rest:  # without a buffer, so that closing the file cannot fail for space
                     rest = rest[os.write(target.fileno(), rest) :]
+
+    def _check_room(self, size: int) -> None:
+        """Leaves a share of the free space, because a node may have its log on the same disk."""
+        self._written_bytes += size
+        free = free_bytes(str(temporary_folder()))
+        if free is not None and free - size < self._written_bytes * _SPARED_SHARE:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:

@@ -62,6 +62,17 @@ class PackedFile(NamedTuple):
     stream: IO[bytes]
     modified_s: float
 
+    @property
+    def path(self) -> Path:
+        """The name as a relative path that cannot leave a folder."""
+        name = self.name.replace("\\", "/").replace("\0", "")  # zip files from Windows have \
+        return Path(*[part for part in name.split("/") if part not in {"", ".", ".."}] or ["_"])
+
+    @property
+    def is_metadata(self) -> bool:
+        """Whether macOS has added it, to keep the attributes of another file."""
+        return self.path.name.startswith("._")
+
 
 @contextlib.contextmanager
 def unpacked(file: IO[bytes]) -> Iterator[Unpacked]:

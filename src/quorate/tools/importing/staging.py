@@ -7,7 +7,7 @@ import contextlib
 import os
 import tempfile
 from collections.abc import Iterable, Iterator
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import IO
 
 from quorate.runtime.files.kinds import FileKind
@@ -69,8 +69,8 @@ class StagingFolder:
         staged: dict[Path, FileKind] = {}
         example = ""
         for file in files:
-            name = _relative(file.name)
-            if name.name.startswith("._") or is_unfinished(name):  # macOS keeps attributes in ._*
+            name = file.path
+            if file.is_metadata or is_unfinished(name):
                 continue
             with unpacked(file.stream) as content:
                 plain = plain_name(name) if content.compressions else name
@@ -128,13 +128,6 @@ def files_at(paths: Iterable[Path], folder: Path) -> Iterator[PackedFile]:
     for path in paths:
         with path.open("rb") as file:
             yield PackedFile(str(path.relative_to(folder)), file, path.stat().st_mtime)
-
-
-def _relative(name: str) -> Path:
-    """Returns a stored name as a path that cannot leave the folder."""
-    name = name.replace("\\", "/")  # in zip files from Windows
-    parts = PurePosixPath(name.replace("\0", "").lstrip("/")).parts
-    return Path(*[part for part in parts if part != ".."] or ["unnamed"])
 
 
 def _is_needed(name: Path, kind: FileKind) -> bool:
