@@ -167,6 +167,7 @@ REQUEST = x509.CertificateSigningRequestBuilder(NODE[0].subject).sign(NODE.key, 
         ({"ca": gzip.compress(pem(ROOT))}, "compressed with gzip"),
         ({"ca": b"\xfe\xed\xfe\xed\0\0\0\2"}, "a key store of Java"),
         ({"ca": b"#" + pem(ROOT)}, "holds no certificate"),
+        ({"ca": b"REVOKED " + pem(ROOT)}, "holds no certificate"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

@@ -19,7 +19,8 @@ from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls_settings import CertificateError
 
 _BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
-_COMMENT = re.compile(rb"[\s\x80-\xff]*(#|;|//)")  # maybe behind a byte-order mark
+_LINE_OF_BLOCKS = re.compile(rb'[\s\x80-\xff]*(?:-----|[{"])')  # maybe behind a byte-order mark
+"""Other text before a block comments it out, as for OpenSSL. A line of JSON is an exception."""
 _SPACE = re.compile(rb"\s+|\\[nr]|\xc2?\xa0")  # also the line breaks of a JSON string
 _ENCRYPTION_HEADER = b"Proc-Type: 4,ENCRYPTED"  # RFC 1421 §4.6.1.1
 _DER_SEQUENCE = b"\x30"
@@ -126,11 +127,11 @@ def _find_blocks(path: Path, content: bytes) -> list[Block]:
 
 
 def _pem_blocks(path: Path, text: bytes) -> Iterator[Block]:
-    """Yields the blocks wherever they stand in their lines, except those that are commented out."""
+    """Yields the blocks that are not commented out."""
     boundaries = [*_BOUNDARY.finditer(text)]
     for begin, end in zip_longest(boundaries, boundaries[1:]):
         line_start = text.rfind(b"\n", 0, begin.start()) + 1
-        if begin[1] != b"BEGIN" or _COMMENT.match(text, line_start):
+        if begin[1] != b"BEGIN" or not _LINE_OF_BLOCKS.match(text, line_start):
             continue
         label = begin[2].decode()
         if end is None or end.groups() != (b"END", begin[2]):
