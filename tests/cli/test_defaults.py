@@ -3,6 +3,7 @@
 import os
 import shlex
 import subprocess
+import sys
 
 import pytest
 from tests.cli.in_process import quorate
@@ -86,6 +87,13 @@ def test_a_variable_turns_the_defaults_of_serve_off(run, tmp_path):
     assert ended.returncode == 2
     assert "Missing option '--id'. For a trial with one node, add --single" in ended.stderr
     assert not list(tmp_path.iterdir())
+
+
+def test_the_first_steps_activate_a_virtual_environment(monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    assert f". {sys.prefix}/bin/activate" in first_steps(DEFAULT_DIRECTORY, DEFAULT_SERVERS)
+    monkeypatch.setenv("PATH", f"{sys.prefix}/bin")
+    assert "activate" not in first_steps(DEFAULT_DIRECTORY, DEFAULT_SERVERS)
 
 
 def test_the_first_steps_override_a_variable_for_another_cluster(monkeypatch):

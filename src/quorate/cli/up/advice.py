@@ -2,6 +2,8 @@
 
 import os
 import shlex
+import shutil
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -54,6 +56,9 @@ def first_steps(directory: Path, servers: Sequence[str]) -> str:
     # A variable that is set here is likely set in the second terminal too, for another cluster.
     if servers[0] != DEFAULT_SERVERS[0] or os.environ.get(SERVERS_VARIABLE):
         lines.insert(0, f"export {SERVERS_VARIABLE}={shlex.quote(','.join(servers))}")
+    activate = Path(sys.prefix, "bin/activate")
+    if shutil.which("quorate") is None and activate.exists():
+        lines.insert(0, f". {shlex.quote(str(activate))}")
     commands = "".join(f"  {line}\n" for line in lines)
     return (
         f"\nTry it in a second terminal:\n{commands}Ctrl-C stops the cluster, and keeps its data.\n"

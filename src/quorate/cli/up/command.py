@@ -162,8 +162,8 @@ def _restart_dead(directory: Path) -> None:
         raise CommandFailure(str(error)) from error
     if outcome is None:
         raise CommandFailure(
-            f"no `quorate up` runs in {directory.absolute()}: give the --dir of the one that runs, "
-            "or start the cluster without --restart-dead"
+            f"no `quorate up` runs in {directory.absolute()}: if one runs, press Enter in its "
+            "terminal, or run this in its folder or with its --dir. Else leave --restart-dead out"
         )
     for node in outcome.serving:
         click.echo(f"node {node} serves again")

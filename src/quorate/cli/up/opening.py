@@ -60,9 +60,10 @@ def open_cluster(
         lock.enter_context(locked(own, wait_s=0.0))
     if is_new:
         file.save(directory)
+    nodes_text = "1 node" if len(found.members) == 1 else f"{len(found.members)} nodes"
     click.echo(
-        f"{'new' if is_new else 'existing'} cluster {file.cluster_id} of {len(found.members)} "
-        f"nodes in {directory}"
+        f"{'new' if is_new else 'existing'} cluster {file.cluster_id} of {nodes_text} "
+        f"in {directory}"
     )
     return file, found
 
@@ -153,4 +154,5 @@ def _check_ports(nodes: Collection[LocalNode], *, is_new: bool) -> None:
                 raise LocalClusterError(
                     f"{address} is in use: stop the program that uses it"
                     + (", or choose another --base-port" if is_new else "")
+                    + f". If that is a cluster, `quorate status --servers {address}` shows it"
                 )
