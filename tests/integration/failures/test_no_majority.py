@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
 
 from quorate.client.clerk.blocking import Clerk
@@ -57,6 +58,8 @@ def test_one_of_three_serves_nothing(cluster, key, survivor_is):
         assert clerk.append(key, "a;") == 2
         cluster.kill(*dead)
         check_no_service(cluster, survivor, key)
+        asked = quorate("shell", f"--servers={cluster.address(survivor)}", "GET", key)
+        assert b"run `quorate explain`" in asked.stderr
         with pytest.raises(UnavailableError):
             clerk.get(key, timeout=0.5)
         with pytest.raises((NotExecutedError, OutcomeUnknownError)):

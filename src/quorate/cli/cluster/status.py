@@ -173,7 +173,8 @@ def describe_builds(reports: Sequence[NodeReport]) -> str:
         if report.build is not None:
             nodes.setdefault(report.build, []).append(str(report.id))
     parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
-    return f"The core is {', and '.join(parts)}." if parts else ""
+    advice = " `make compile` in a clone makes it faster." if "interpreted" in nodes else ""
+    return f"The core is {', and '.join(parts)}.{advice}" if parts else ""
 
 
 # ---------------------------------------------------------------------- the level

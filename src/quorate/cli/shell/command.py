@@ -37,6 +37,8 @@ _returns_text = re.compile(
 _returns_json = re.compile(rb"(QUORATE\.ASK \d+ )?QUORATE\.STATUS$", re.IGNORECASE).match
 _ANSWER_TIMEOUT_S = 2.0
 """How long a node may take to answer `status`, or a query for help or completion."""
+_OUTAGES = {"NOTEXECUTED", "UNAVAILABLE", "UNKNOWN"}
+"""The errors of a cluster that does not serve."""
 _SUBSCRIPTIONS = {b"MONITOR", b"PSUBSCRIBE", b"SSUBSCRIBE", b"SUBSCRIBE"}
 """Commands after which a node sends messages until the connection ends."""
 _UNSUBSCRIPTIONS = {b"PUNSUBSCRIBE", b"SUNSUBSCRIBE", b"UNSUBSCRIBE"}
@@ -191,6 +193,8 @@ class _Shell:
             if isinstance(part, ErrorReply):
                 is_unknown = part.code == "UNKNOWN"
                 self._raise_status(ExitStatus.OUTCOME_UNKNOWN if is_unknown else ExitStatus.FAILED)
+        if isinstance(reply, ErrorReply) and reply.code in _OUTAGES:
+            print("quorate: run `quorate explain` to see what is wrong", file=sys.stderr)
 
     def _show_messages(self) -> None:
         """Shows what the node sends, until Ctrl-C. The next command gets a new connection."""
