@@ -58,7 +58,7 @@ def test_one_of_three_serves_nothing(cluster, key, survivor_is):
         assert clerk.append(key, "a;") == 2
         cluster.kill(*dead)
         check_no_service(cluster, survivor, key)
-        asked = quorate("shell", f"--servers={cluster.address(survivor)}", "GET", key)
+        asked = quorate("shell", f"--servers={cluster.port(survivor)}", "GET", key)
         assert b"run `quorate explain`" in asked.stderr
         with pytest.raises(UnavailableError):
             clerk.get(key, timeout=0.5)
