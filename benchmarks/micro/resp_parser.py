@@ -1,4 +1,4 @@
-"""Measures what the limits of `RequestParser` cost, compared with plain hiredis.
+"""Measures `RequestParser`, compared with hiredis, which has no limits.
 
     python -m benchmarks.resp_parser
 
@@ -53,7 +53,7 @@ def microseconds(receive: Callable[[bytes], object], data: bytes, repeats: int) 
 
 
 def main() -> None:
-    print(f"{'per command, in microseconds':36} {'hiredis':>8} {'limited':>8} {'ratio':>6}")
+    print(f"{'per command, in microseconds':36} {'hiredis':>8} {'Quorate':>8} {'ratio':>6}")
     for name, data in WORKLOADS.items():
         plain, limited = plain_parser(), RequestParser(RequestLimits()).receive
         commands = len(limited(data))

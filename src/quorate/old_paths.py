@@ -35,6 +35,8 @@ _MOVED = {
     "runtime.handles.places": "client.clerk.handles.geo",
     "runtime.handles.sorted_sets": "client.clerk.handles.sorted_sets",
     "runtime.redis_py.errors": "client.redis_py.errors",
+    "wire.resp_guard": "wire.resp_limits",
+    "wire.resp_large": "wire.resp_limits",
 }
 """The old and the new path of each module, below `quorate`. Both give the same module."""
 

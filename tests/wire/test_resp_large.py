@@ -47,6 +47,7 @@ LARGE_REQUESTS = [
 REFUSED = [
     ([b"SET", b"k", b"v" * 2001], "string exceeds maximum allowed size (2000 bytes)"),
     ([b"SET", b"k" * 8000, b"v"], "string exceeds maximum allowed size (2000 bytes)"),
+    ([b"MSET", *[b"v" * 100] * 8, b"w" * 2001], "string exceeds maximum allowed size (2000 bytes)"),
     ([b"MSET", *[b""] * 20], "request exceeds maximum of 20 arguments"),
     (
         [b"MSET", b"k", b"v" * 2000, b"l", b"v" * 995],
@@ -113,7 +114,7 @@ def test_errors_end_the_connection(data, error):
 
 
 def test_requests_are_counted_from_any_byte_on():
-    commands = [[b"PING"], LARGE_REQUESTS[2], [b"SET", b"k", b"v" * 150], REFUSED[2][0], [b"PING"]]
+    commands = [[b"PING"], LARGE_REQUESTS[2], [b"SET", b"k", b"v" * 150], REFUSED[3][0], [b"PING"]]
     data = b"PING\r\n" + b"".join(encode_command(*words) for words in commands)
     for position in range(len(data)):
         parser = RequestParser(SMALL)

@@ -92,6 +92,7 @@ MALFORMED = {
     "an argument without length": (b"*1\r\n$\r\n", "invalid bulk length"),
     "a length that is no number": (b"*1\r\n$4x\r\n", "invalid bulk length"),
     "a length with a leading zero": (b"*1\r\n$04\r\nPING\r\n", "invalid bulk length"),
+    "a length beyond 64 bits": (b"*1\r\n$%d\r\nPING\r\n" % (2**64 + 4), "invalid bulk length"),
     "a length without end": (b"*1\r\n$" + b"1" * 40, "invalid bulk length"),
     "a larger argument than allowed": (b"*1\r\n$201\r\n", "invalid bulk length"),
     "an argument of a billion bytes": (
@@ -230,7 +231,7 @@ def plain_number(data, position, fault):
 
 
 def plain_request(data, start):
-    """The twin of `resp_guard` and hiredis together, written like Redis's rules."""
+    """The twin of `resp_arrays` and `resp_arriving`, written like Redis's rules."""
     count, position = plain_number(data, start + 1, "Protocol error: invalid multibulk length")
     if count > TIGHT.max_arguments:
         raise ProtocolError("Protocol error: invalid multibulk length")

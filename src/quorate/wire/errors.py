@@ -20,18 +20,6 @@ class ProtocolError(Exception):
         self.requests = [] if requests is None else requests
 
 
-class TooLargeError(ProtocolError):
-    """A request exceeds the limits of `RequestGuard`.
-
-    Attributes:
-        start: where the request begins in the buffer.
-    """
-
-    def __init__(self, text: str, start: int) -> None:
-        super().__init__(text)
-        self.start = start
-
-
 class PeerProtocolError(Exception):
     """Another node broke the protocol between nodes; the error text says which node and how."""
 

@@ -1,19 +1,16 @@
 """How large the requests of a client may be."""
 
+from typing import Final
+
 import msgspec
 
 from quorate.protocol.number_fields import convert_numbers
-from quorate.wire.resp_patterns import (
-    SMALL_BULK_BYTES,
-    SMALL_REQUEST_ARGUMENTS,
-    SMALL_REQUEST_BYTES,
-)
 
 
 class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
     """What a client may send at level 1. Beyond it, the connection ends with a protocol error.
 
-    From level 2 on, a larger request is read by `resp_large`.
+    From level 2 on, `LargeRequestLimits` apply to a larger request.
 
     The limits on keys and values are narrower and belong to the commands. These bound the memory
     that one connection can take before any command is executed.
@@ -33,10 +30,6 @@ class RequestLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         convert_numbers(self)
-        # Small requests are accepted by their pattern alone, so they must be within the limits.
-        assert self.max_arguments >= SMALL_REQUEST_ARGUMENTS
-        assert self.max_bulk_bytes >= SMALL_BULK_BYTES
-        assert self.max_request_bytes >= SMALL_REQUEST_BYTES + self.max_bulk_bytes
 
 
 MIB = 1024 * 1024
@@ -44,11 +37,11 @@ MIB = 1024 * 1024
 LARGEST_REQUEST_BYTES = 65 * MIB
 """No request has longer arguments in total: a value of 64 MiB, its key, and the other words."""
 
-ARGUMENT_BYTES = 56
+ARGUMENT_BYTES: Final = 56
 """Measured memory of an argument, without its own bytes."""
 
-UNFRAMED_ARGUMENTS = 100_000
-FRAMING_BYTES = 5
+UNFRAMED_ARGUMENTS: Final = 100_000
+FRAMING_BYTES: Final = 5
 """Extra bytes counted for each argument beyond `UNFRAMED_ARGUMENTS`.
 
 A message between nodes has little room beyond `LARGEST_REQUEST_BYTES`.

@@ -1,0 +1,76 @@
+"""Cuts whole requests and whole arguments out of a client's bytes. Every request passes here.
+
+These loops keep no state and report no error. They stop before whatever is incomplete, malformed or
+beyond a limit, and leave that to `resp_arriving`. No number grows much beyond the length of the
+bytes, so all fit into `i64`, which mypyc compiles to machine integers.
+"""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+STAR: Final = 0x2A
+DOLLAR: Final = 0x24
+_ZERO: Final = 0x30
+_NINE: Final = 0x39
+_CR: Final = 0x0D
+_LF: Final = 0x0A
+
+
+def split_requests(
+    data: bytes,
+    position: i64,
+    requests: list[list[bytes]],
+    max_arguments: int,
+    max_bulk_bytes: int,
+    max_request_bytes: int,
+) -> i64:
+    """Appends the whole arrays from `position` on to `requests`; returns where they end."""
+    size = len(data)
+    longest = min(size, max_bulk_bytes)
+    while position < size and data[position] == STAR:
+        stop = min(size, int(position) + max_request_bytes)
+        count, start = _read_header(data, position, stop)
+        if count <= 0 or int(count) > max_arguments:
+            break
+        arguments: list[bytes] = []
+        end = split_arguments(data, start, stop, arguments, count, longest)
+        if len(arguments) < count:
+            break
+        requests.append(arguments)
+        position = end
+    return position
+
+
+def split_arguments(
+    data: bytes, position: i64, stop: i64, arguments: list[bytes], count: i64, longest: i64
+) -> i64:
+    """Appends at most `count` bulk strings of `data[position:stop]`; returns where they end."""
+    while count and position < stop and data[position] == DOLLAR:
+        length, start = _read_header(data, position, stop)
+        end = start + length
+        if not 0 <= length <= longest or end + 2 > stop or data[end] != _CR or data[end + 1] != _LF:
+            break
+        arguments.append(data[start:end])
+        position = end + 2
+        count -= 1
+    return position
+
+
+def _read_header(data: bytes, position: i64, stop: i64) -> tuple[i64, i64]:
+    """Returns the number behind a type byte, and where the next line begins.
+
+    The number is -1 unless the line is whole and has only digits, without a leading zero.
+    """
+    position += 1
+    first = position
+    number: i64 = 0
+    while position + 1 < stop and number <= stop:
+        byte: i64 = data[position]
+        if byte == _CR and position > first and data[position + 1] == _LF:
+            return number, position + 2
+        if byte < _ZERO or byte > _NINE or (number == 0 and position > first):
+            break
+        number = 10 * number + byte - _ZERO
+        position += 1
+    return -1, position
