@@ -5,7 +5,8 @@ import math
 import pytest
 from tests.kv.server import Server
 
-from quorate.kv.blocking import TOO_LATE, Attempted
+from quorate.kv.blocking import TOO_LATE
+from quorate.kv.data.events import Attempted
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.table.demand import Side
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply

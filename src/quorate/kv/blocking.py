@@ -4,12 +4,11 @@ import math
 from typing import Final
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.events import Event
 from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
+from quorate.kv.formats.blocking_writes import PutBack
 from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY, encode_reply
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Probe, Side
@@ -23,30 +22,14 @@ TOO_LATE: Final = ErrorReply(
 _ELEMENT_STEPS: Final = 20
 
 
-class Attempted(Event, frozen=True):
-    """An `Attempt` was applied.
-
-    Attributes:
-        turn: that of the attempt.
-        database: its number.
-        sources: those of the call's `Demand`; none if it came too late.
-        was_empty: whether it found nothing.
-    """
-
-    turn: int
-    database: int
-    sources: tuple[Probe, ...]
-    was_empty: bool
-
-
-def sources_of(attempt: Attempt) -> tuple[Probe, ...]:
+def sources_of(call: list[bytes]) -> tuple[Probe, ...]:
     """Returns what an attempt competes for; nothing if its call is wrong or never waits."""
-    command = COMMANDS.get(attempt.arguments[0]) if attempt.arguments else None
+    command = COMMANDS.get(call[0]) if call else None
     if command is None or command.waits_for is None:
         return ()
     try:
-        command.syntax.check_length(attempt.arguments)
-        demand = command.waits_for(attempt.arguments)
+        command.syntax.check_length(call)
+        demand = command.waits_for(call)
     except CommandError:
         return ()
     return () if demand is None else demand.sources

@@ -13,6 +13,7 @@ from quorate.kv import blocking, transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.events import Attempted
 from quorate.kv.data.keyspace import (
     DATABASES,
     Keyspace,
@@ -199,17 +200,17 @@ class WriteExecutor:
             self._context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
             return blocking.put_back(self._begin(write.database), write)
         if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
-            event = blocking.Attempted(write.turn, write.database, (), was_empty=False)
+            event = Attempted(write.turn, write.database, (), was_empty=False)
             self._keyspace.events.add(event)
             return encode_reply(blocking.TOO_LATE)
-        sources, reply = blocking.sources_of(write), b""
+        sources, reply = blocking.sources_of(write.arguments), b""
         try:
             reply = self._execute_command(
                 LoggedCommand(write.database, write.user, write.arguments), size
             )
         finally:
             was_empty = reply in blocking.NIL_REPLIES
-            event = blocking.Attempted(write.turn, write.database, sources, was_empty)
+            event = Attempted(write.turn, write.database, sources, was_empty)
             self._keyspace.events.add(event)
         return reply
 

@@ -6,10 +6,10 @@ clients pays a few tests for each turn.
 
 from typing import Final
 
-from quorate.kv.blocking import Attempted
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import (
     AllKeysChanged,
+    Attempted,
     Event,
     KeyChanged,
     KeysTracked,
@@ -60,12 +60,12 @@ class Listeners:
         return now < self._wants_commits_until
 
     def take_event(self, event: Event, now: int) -> None:
-        if isinstance(event, (KeyChanged, AllKeysChanged)):
+        if type(event) is Attempted:
+            self.blocked.turns.note(event)
+        elif type(event) is KeyChanged or type(event) is AllKeysChanged:
             self.trackers.take_event(event)
             self.blocked.queues.take_event(event)
-        elif isinstance(event, Attempted):
-            self.blocked.turns.note(event)
-        elif isinstance(event, KeysTracked):
+        elif type(event) is KeysTracked:
             self.trackers.take_event(event)
         else:
             assert isinstance(event, (Published, SubscribersCounted, MessagesDropped))

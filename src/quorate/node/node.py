@@ -361,16 +361,16 @@ class Node:
             machine.count_keys(self.meter.keys)
             self.gateway.listeners.machine_replaced(now)
         for event in machine.take_events():
-            if isinstance(event, WorkMeasured):
+            if type(event) is WorkMeasured:
                 self.gateway.work_measured(event)
-            elif isinstance(event, KeysRead):
+            elif type(event) is KeysRead:
                 self._cache.add_reads(event.key_hashes)
-            elif isinstance(event, UsersChanged):
+            elif type(event) is UsersChanged:
                 self._users.report(event.users)
-            elif isinstance(event, SettingsChanged):
+            elif type(event) is SettingsChanged:
                 self.comparer.set_period(event.settings.compare_period_s)
                 self._cache.configure(event.settings)
-            elif isinstance(event, ScriptLogged):
+            elif type(event) is ScriptLogged:
                 if line := self._script_log.line_for(event.text, now):
                     clients.audit = (*clients.audit, line)
             else:

@@ -32,11 +32,9 @@ def format_id(entry_id: bytes) -> bytes:
 
 def next_id(entry_id: bytes) -> bytes:
     """Returns the least greater id. `MAX_ID` has none."""
-    time_ms, sequence = split_id(entry_id)
-    return make_id(time_ms, sequence + 1) if sequence < MAX_ID_PART else make_id(time_ms + 1, 0)
+    return (int.from_bytes(entry_id) + 1).to_bytes(ID_BYTES)
 
 
 def previous_id(entry_id: bytes) -> bytes:
     """Returns the greatest lesser id. `MIN_ID` has none."""
-    time_ms, sequence = split_id(entry_id)
-    return make_id(time_ms, sequence - 1) if sequence else make_id(time_ms - 1, MAX_ID_PART)
+    return (int.from_bytes(entry_id) - 1).to_bytes(ID_BYTES)

@@ -101,6 +101,22 @@ class KeysRead(Event, frozen=True):
     key_hashes: list[int]
 
 
+class Attempted(Event, frozen=True):
+    """An `Attempt` was applied.
+
+    Attributes:
+        turn: that of the attempt.
+        database: its number.
+        sources: those of the call's `Demand`; none if it came too late.
+        was_empty: whether it found nothing.
+    """
+
+    turn: int
+    database: int
+    sources: tuple[tuple[bytes, ...], ...]
+    was_empty: bool
+
+
 class ScriptLogged(Event, frozen=True):
     """A script has called `redis.log`."""
 

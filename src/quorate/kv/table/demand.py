@@ -9,8 +9,6 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-import msgspec
-
 from quorate.kv.errors import CommandError
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.integers import MAX_INTEGER
@@ -31,8 +29,8 @@ class Side(enum.IntEnum):
     BY_SCORE = 3
 
 
-class Demand(msgspec.Struct, frozen=True, gc=False):
-    """What one call waits for.
+class Demand:
+    """What one call waits for. It never changes.
 
     Attributes:
         sources: for each key, a probe that answers how many elements the call could get there.
@@ -47,13 +45,34 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
             the probe that answers this value.
     """
 
-    sources: tuple[Probe, ...]
-    timeout_ms: int
-    count: int = 1
-    side: Side | None = None
-    ends_on_error: bool = False
-    conditions: tuple[Probe, ...] = ()
-    open_arguments: tuple[tuple[int, Probe], ...] = ()
+    __slots__ = (
+        "conditions",
+        "count",
+        "ends_on_error",
+        "open_arguments",
+        "side",
+        "sources",
+        "timeout_ms",
+    )
+
+    def __init__(
+        self,
+        sources: tuple[Probe, ...],
+        timeout_ms: int,
+        count: int = 1,
+        side: Side | None = None,
+        *,
+        ends_on_error: bool = False,
+        conditions: tuple[Probe, ...] = (),
+        open_arguments: tuple[tuple[int, Probe], ...] = (),
+    ) -> None:
+        self.sources = sources
+        self.timeout_ms = timeout_ms
+        self.count = count
+        self.side = side
+        self.ends_on_error = ends_on_error
+        self.conditions = conditions
+        self.open_arguments = open_arguments
 
 
 FindDemand = Callable[[list[bytes]], Demand | None]

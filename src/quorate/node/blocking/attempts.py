@@ -12,7 +12,7 @@ an attempt has a deadline, after which the machine refuses it.
 
 from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, cast
 
 from quorate.kv.errors import printable
 from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, Attempt, PutBack
@@ -29,7 +29,7 @@ _PUT_BACK_BYTES: Final = 1024 * 1024
 """One `PutBack` ends with the element that reaches this size."""
 
 
-class AttemptOutcome(NamedTuple):
+class AttemptOutcome:
     """The result of one attempt.
 
     Attributes:
@@ -38,11 +38,16 @@ class AttemptOutcome(NamedTuple):
         encoded: the reply for the client; empty if the attempt found nothing.
     """
 
-    waiter: Waiter
-    turn: int
-    number: int
-    reply: Reply
-    encoded: bytes
+    __slots__ = ("encoded", "number", "reply", "turn", "waiter")
+
+    def __init__(
+        self, waiter: Waiter, turn: int, number: int, reply: Reply, encoded: bytes
+    ) -> None:
+        self.waiter = waiter
+        self.turn = turn
+        self.number = number
+        self.reply = reply
+        self.encoded = encoded
 
 
 class Attempts:
@@ -95,7 +100,7 @@ class Attempts:
         self._writes.add(encode_request(attempt), on_reply, now)
 
     def _answered(self, waiter: Waiter, turn: int, number: int, reply: Reply, _now: int) -> None:
-        is_empty = reply is None or isinstance(reply, NullArray)
+        is_empty = reply is None or type(reply) is NullArray
         encoded = b"" if is_empty else encode_reply(reply, waiter.connection.state.protocol)
         del self._began_at[number]  # only now, since the encoding may pause
         self._count_write(waiter, -1)

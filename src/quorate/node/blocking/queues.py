@@ -28,6 +28,10 @@ class WaitQueues:
         self._queues: dict[Source, list[Waiter]] = {}
         self._sources: dict[bytes, dict[Source, None]] = {}  # by key
 
+    @property
+    def has_waiters(self) -> bool:
+        return bool(self._queues)
+
     def first(self, source: Source) -> Waiter | None:
         """Returns the next waiter to serve; None if there is none."""
         queue = self._queues.get(source)
@@ -56,7 +60,7 @@ class WaitQueues:
             self.changed[source] = None
 
     def take_event(self, event: KeyChanged | AllKeysChanged) -> None:
-        if isinstance(event, AllKeysChanged):
+        if not isinstance(event, KeyChanged):
             self.note_change_of_all()
         elif event.key in self._sources:
             self.changed.update(self._sources[event.key])

@@ -13,9 +13,9 @@ All of this is a hint. An attempt is safe at any time, and nodes may differ in t
 """
 
 from collections import OrderedDict
-from typing import Final, NamedTuple
+from typing import Final
 
-from quorate.kv.blocking import Attempted
+from quorate.kv.data.events import Attempted
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.connections.waiter import Source
 from quorate.raft.deadlines import earliest
@@ -30,9 +30,12 @@ _NUMBER_BITS: Final = 32
 """A turn is the id of its node, followed by a number of this length."""
 
 
-class _Claim(NamedTuple):
-    source: Source
-    elements: int
+class _Claim:
+    __slots__ = ("elements", "source")
+
+    def __init__(self, source: Source, elements: int) -> None:
+        self.source = source
+        self.elements = elements
 
 
 class Turns:
@@ -105,9 +108,9 @@ class Turns:
         if claim is None:
             return
         self._held_until.pop(turn, None)
-        self._claimed[claim.source] -= claim.elements
-        if not self._claimed[claim.source]:
-            del self._claimed[claim.source]
+        claimed = self._claimed.pop(claim.source) - claim.elements
+        if claimed:
+            self._claimed[claim.source] = claimed
         self._queues.note_change(claim.source)
 
     def release_all(self) -> None:
@@ -119,15 +122,19 @@ class Turns:
 
     def note(self, attempt: Attempted) -> None:
         """Handles an attempt of any node."""
-        self.release(attempt.turn)
-        node = attempt.turn >> _NUMBER_BITS
+        turn, was_empty = attempt.turn, attempt.was_empty
+        node = turn >> _NUMBER_BITS
+        if node == self._node:
+            self.release(turn)
+        if not (was_empty or self._owed or self._queues.has_waiters):
+            return
         for probe in attempt.sources:
             source = (attempt.database, probe)
-            if attempt.was_empty:
+            if was_empty:
                 self._owe(source, node)
             elif self._settle(source, node):
                 self._left_until.pop(source, None)  # the next node gets its full time
-            has_lost = not attempt.was_empty and node != self._node
+            has_lost = not was_empty and node != self._node
             if has_lost and self._queues.first(source) is not None:
                 self._note_loss(source)
             self._queues.note_change(source)

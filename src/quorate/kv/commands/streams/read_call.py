@@ -3,7 +3,6 @@
 A node that lets such a call wait uses this too.
 """
 
-from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.commands.streams.arguments import (
@@ -48,7 +47,7 @@ class StreamRead:
 
     def __init__(
         self,
-        arguments: Sequence[bytes],
+        arguments: list[bytes],
         *,
         is_of_group: bool,
         date_ms: int = 0,
@@ -62,8 +61,10 @@ class StreamRead:
         self.needs_ack = True
         self._has_group = False
         position = 0
-        while position + 1 >= len(arguments) or arguments[position].upper() != b"STREAMS":
+        while True:
             option = arguments[position].upper() if position < len(arguments) else b""
+            if option == b"STREAMS" and position + 1 < len(arguments):
+                break
             end = position + _OPTION_LENGTHS.get(option, 0)
             if not position < end <= len(arguments):
                 raise syntax_error()
@@ -73,9 +74,11 @@ class StreamRead:
                 )
             self._parse_option(option, arguments[position + 1 : end], date_ms)
             position = end
-            pause_point()  # options may repeat
-        streams, is_odd = divmod(len(arguments) - position - 1, 2)
-        if is_odd:
+            if position > _MOST_OPTION_WORDS:  # options may repeat
+                pause_point()
+        words = len(arguments) - position - 1
+        streams = words // 2
+        if words % 2:
             raise CommandError(
                 f"Unbalanced '{self._name}' list of streams: for each stream key an ID or "
                 f"'{'>' if is_of_group else '$'}' must be specified."
@@ -89,7 +92,7 @@ class StreamRead:
     def _name(self) -> str:
         return "xreadgroup" if self.is_of_group else "xread"
 
-    def _parse_option(self, option: bytes, values: Sequence[bytes], date_ms: int) -> None:
+    def _parse_option(self, option: bytes, values: list[bytes], date_ms: int) -> None:
         if option == b"COUNT":
             self.count = max(0, parse_integer(values[0]))
         elif option == b"BLOCK":

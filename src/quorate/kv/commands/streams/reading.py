@@ -39,7 +39,7 @@ _SHARE_OF_WORK: Final = 4
 def _parse(context: Context, arguments: tuple[bytes, ...], *, is_of_group: bool) -> StreamRead:
     date_ms = context.keyspace.clock.date_of(context.time_ms)
     return StreamRead(
-        arguments, is_of_group=is_of_group, date_ms=date_ms, is_scripted=context.is_scripted
+        [*arguments], is_of_group=is_of_group, date_ms=date_ms, is_scripted=context.is_scripted
     )
 
 
@@ -153,10 +153,10 @@ class _GroupRead:
         owner, is_new = note_attempt(group, self._call.consumer, now_ms, is_active=becomes_pending)
         if self.repeated:
             group.assign(self.repeated)
-        if ids:
-            group.move_to(ids[-1], entries_read_after(stream, group, ids))
         if becomes_pending:
-            group.deliver(ids, owner, now_ms)
+            group.deliver(ids, entries_read_after(stream, group, ids), owner, now_ms)
+        elif ids:
+            group.move_to(ids[-1], entries_read_after(stream, group, ids))
         return is_new
 
 

@@ -30,6 +30,8 @@ GROUP_PREFIX: Final = b"g"
 NUMBER_BYTES: Final = 8
 _GROUP: Final = Struct(">8s16sqQQQ")
 _CONSUMER: Final = Struct(">qqQ")
+_TIMES: Final = Struct(">qq")
+_TIMES_BYTES: Final = 16
 _CONSUMER_BYTES: Final = 24
 _DELIVERY: Final = Struct(">qQ")
 _OWNER_END: Final = ID_BYTES + NUMBER_BYTES
@@ -185,12 +187,7 @@ class Group:
     def set_times(self, number: bytes, *, seen_ms: int, active_ms: int) -> None:
         """Sets the times of a consumer."""
         key = self._prefix + b"c" + number
-        row = self._rows.get(key)
-        self._rows.set(
-            key,
-            _CONSUMER.pack(seen_ms, active_ms, _CONSUMER.unpack_from(row)[2])
-            + row[_CONSUMER_BYTES:],
-        )
+        self._rows.set(key, _TIMES.pack(seen_ms, active_ms) + self._rows.get(key)[_TIMES_BYTES:])
 
     def _count_pending(self, number: bytes, added: int) -> None:
         key = self._prefix + b"c" + number
@@ -272,16 +269,17 @@ class Group:
         self._ids_of(owner).pop(entry_id)
         self._count_pending(owner, -1)
 
-    def deliver(self, ids: Sequence[bytes], owner: bytes, now_ms: int) -> None:
-        """Makes entries pending as delivered once. The ids ascend. It may pause.
+    def deliver(self, ids: Sequence[bytes], entries_read: int, owner: bytes, now_ms: int) -> None:
+        """Moves the group past new entries, and makes them pending as delivered once.
 
-        That is much faster than `assign` if they are greater than `last_pending_id`.
+        The ids ascend. It is much faster if they are greater than `last_pending_id`. It may pause.
         """
+        self.last_id, self.entries_read = ids[-1], entries_read
         if ids[0] <= self.last_pending_id():
             for part in in_parts(ids):
                 self.assign([PendingEntry(entry_id, owner, now_ms, 1) for entry_id in part])
             return
-        rest = owner + _DELIVERY.pack(now_ms, 1)
+        rest: bytes = owner + _DELIVERY.pack(now_ms, 1)
         own_ids = self._ids_of(owner)
         for part in in_parts(ids):
             self._pending.append(rest.join(part) + rest)

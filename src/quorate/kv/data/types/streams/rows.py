@@ -23,12 +23,20 @@ _NO_ROW: Final = (b"", b"")
 class _Chunk:
     """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes."""
 
-    __slots__ = ("is_shared", "keys", "values")
+    __slots__ = ("_last_position", "is_shared", "keys", "values")
 
     def __init__(self, keys: list[bytes], values: list[bytes]) -> None:
         self.keys = keys
         self.values = values
         self.is_shared = False
+        self._last_position = 0
+
+    def position_of(self, key: bytes) -> int:
+        """Returns how many keys are less. A row that is read and then set is searched once."""
+        position = self._last_position
+        if position >= len(self.keys) or self.keys[position] != key:
+            position = self._last_position = bisect_left(self.keys, key)
+        return position
 
 
 class SortedRows(Collection):
@@ -46,19 +54,22 @@ class SortedRows(Collection):
     def __len__(self) -> int:
         return self._row_count
 
+    def _chunk_number(self, key: bytes) -> int:
+        return bisect_right(self._bounds, key) if self._bounds else 0
+
     def get(self, key: bytes) -> bytes:
         """Returns the value of a row."""
-        chunk = self._chunks[bisect_right(self._bounds, key)]
-        position = bisect_left(chunk.keys, key)
+        chunk = self._chunks[self._chunk_number(key)]
+        position = chunk.position_of(key)
         if position < len(chunk.keys) and chunk.keys[position] == key:
             return chunk.values[position]
         return b""
 
     def first_from(self, key: bytes, prefix: bytes) -> Row:
         """Returns the first row from this key on, if the row's key has the prefix."""
-        number = bisect_right(self._bounds, key)
+        number = self._chunk_number(key)
         chunk = self._chunks[number]
-        position = bisect_left(chunk.keys, key)
+        position = chunk.position_of(key)
         if position == len(chunk.keys):
             if number == len(self._bounds):
                 return _NO_ROW
@@ -72,9 +83,9 @@ class SortedRows(Collection):
 
     def last_before(self, key: bytes, prefix: bytes) -> Row:
         """Returns the last row before this key, if the row's key has the prefix."""
-        number = bisect_right(self._bounds, key)
+        number = self._chunk_number(key)
         chunk = self._chunks[number]
-        position = bisect_left(chunk.keys, key) - 1
+        position = chunk.position_of(key) - 1
         if position < 0:
             if not number:
                 return _NO_ROW
@@ -93,12 +104,12 @@ class SortedRows(Collection):
 
     def set(self, key: bytes, value: bytes) -> None:
         """Adds or replaces a row, or removes it if the value is empty."""
-        number = bisect_right(self._bounds, key)
+        number = self._chunk_number(key)
         chunk = self._chunks[number]
         if chunk.is_shared:
             chunk = _Chunk(chunk.keys.copy(), chunk.values.copy())
             self._chunks[number] = chunk
-        position = bisect_left(chunk.keys, key)
+        position = chunk.position_of(key)
         exists = position < len(chunk.keys) and chunk.keys[position] == key
         old = chunk.values[position] if exists else b""
         if exists and value:
