@@ -27,23 +27,30 @@ _QUICK_BYTES: Final = 4096
 ITEM_BYTES: Final = 100
 _TABLE_BYTES: Final = 200
 _LONG: Final = 2**63
-_EXACT: Final = 2**53
+EXACT: Final = 2**53
+"""A double holds every integer up to this one."""
+MAX_SINGLE_VALUES: Final = 64
+"""Up to this many values are passed to Lua one by one, which is quicker than in a table."""
 _BLANKS: Final = bytes.maketrans(b"\r\n", b"  ")
 
 _Content = Sequence[object] | dict[Any, object]
 
 
-def arguments_of(values: Sequence[Any]) -> list[bytes]:
-    """Returns strings and numbers as the arguments of a command."""
-    arguments = []
-    for value in values:
-        if type(value) is bytes:
-            arguments.append(value)
-        elif type(value) is int and -_EXACT < value < _EXACT:
-            arguments.append(b"%d" % value)
-        else:
-            arguments.append(b"nan" if math.isnan(value) else format_double(float(value)))
-    return arguments
+def number_text(number: float) -> bytes:
+    """Returns a number as an argument of a command."""
+    return b"nan" if math.isnan(number) else format_double(number)
+
+
+def as_slots(items: list[object]) -> list[object]:
+    """Pads items for a constructor of Lua, whose table then equals one that was filled in order.
+
+    The size of a table's array decides what `#` gives once the table has holes.
+    """
+    count = len(items)
+    while count & count - 1:  # up to a power of two
+        items.append(None)
+        count += 1
+    return items
 
 
 def error_text(text: bytes) -> bytes:
@@ -65,7 +72,7 @@ def read_result(items: Iterator[Any]) -> Reply:
     item = next(items)
     if type(item) is bytes:
         return item
-    if type(item) is int and -_EXACT < item < _EXACT:
+    if type(item) is int and -EXACT < item < EXACT:
         return item
     if item is False:
         return None
@@ -99,7 +106,7 @@ def as_line(text: bytes) -> str:
 def lua_bytes(reply: Reply) -> int:
     """Returns about the memory in Lua of a reply that is no string, and of its conversion."""
     if not isinstance(reply, (list, tuple)):
-        return lua_bytes(reply.items) if isinstance(reply, Shaped) else ITEM_BYTES
+        return lua_bytes(reply.items) if type(reply) is Shaped else ITEM_BYTES
     if len(reply) > PART_ITEMS:
         return sum(map(lua_bytes, in_parts(reply)))
     size = _TABLE_BYTES
@@ -151,6 +158,17 @@ class Converter:
         self._budget = budget
         self._is_resp3 = resp == 3
 
+    def convert_to_slots(self, reply: Reply) -> object:
+        """Like `convert`, but returns a short array as a list for a constructor of Lua."""
+        replies = reply
+        if type(reply) is Shaped and reply.shape is not Shape.PAIRED_MAP:
+            replies = reply.items
+        if self._is_resp3 or type(replies) is not list or len(replies) > MAX_SINGLE_VALUES:
+            return self.convert(reply)
+        self.units += ITEM_UNITS
+        items = self._items(replies)
+        return as_slots(items) if self.units <= self._tables.units_at_once else self._table(items)
+
     def convert(self, reply: Reply) -> object:
         self.units += ITEM_UNITS
         if isinstance(reply, bytes):
@@ -166,7 +184,7 @@ class Converter:
             return None if self._is_resp3 else False
         if isinstance(reply, str):
             return self.convert(reply.encode())
-        if isinstance(reply, float | DoubleText):
+        if isinstance(reply, (float, DoubleText)):
             self.units += _DOUBLE_UNITS
             text = format_double(reply) if isinstance(reply, float) else reply.text
             return self._table({b"double": float(text)}) if self._is_resp3 else text

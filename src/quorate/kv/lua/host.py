@@ -14,49 +14,54 @@ class Rules(NamedTuple):
 
     Attributes:
         first_files: the Lua files in `limits/` that are loaded before the libraries.
-        last_files: the Lua files that are loaded after the libraries.
+        interface_files: the Lua files in `interface/` for calls and results.
+        last_files: the Lua files in `limits/` that are loaded after those.
         units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
         max_source_bytes: the longest source.
         max_compile_steps: the most work for compiling one source.
-        max_arguments: the most arguments of one `redis.call`.
         max_repetitions: the most repetitions in a pattern.
         units_at_once: the tables of a reply that costs more are filled with pause points, which
             changes their layout.
         counts_memory: whether memory has a limit of its own.
+        has_thin_calls: whether `bridge` finds the price of a command's words, and passes a short
+            array as single values.
     """
 
     first_files: tuple[str, ...]
+    interface_files: tuple[str, ...]
     last_files: tuple[str, ...]
     units_per_step: int
     max_source_bytes: int
     max_compile_steps: int
-    max_arguments: int
     max_repetitions: int
     units_at_once: int
     counts_memory: bool
+    has_thin_calls: bool
 
 
 LEVEL_6: Final = Rules(
     first_files=("level_6",),
+    interface_files=("calls_6", "results_6"),
     last_files=(),
     units_per_step=15,
     max_source_bytes=256 * 1024,
     max_compile_steps=140_000,
-    max_arguments=7_990,
     max_repetitions=200,
     units_at_once=2**31,
     counts_memory=False,
+    has_thin_calls=False,
 )
 LEVEL_7: Final = Rules(
     first_files=("budget", "memory", "long_calls", "removals"),
+    interface_files=("calls", "results"),
     last_files=("survey", "level_7"),
     units_per_step=8,
     max_source_bytes=2 * 1024 * 1024,
     max_compile_steps=1_500_000,
-    max_arguments=1_000_000,
     max_repetitions=5_000,
     units_at_once=20_000,
     counts_memory=True,
+    has_thin_calls=True,
 )
 
 

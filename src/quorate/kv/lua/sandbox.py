@@ -1,7 +1,6 @@
 """Runs scripts and functions. A first line `#!...` of a source is skipped."""
 
 from collections.abc import Sequence
-from functools import cached_property
 from typing import Any
 
 from quorate.kv.errors import CommandError
@@ -19,11 +18,14 @@ class Sandbox:
 
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
+        self._made: Runtime | None = None
 
-    @cached_property
+    @property
     def _runtime(self) -> Runtime:
         """Made on first use, so that a cluster without scripts has no state of Lua."""
-        return Runtime(self._rules)
+        if self._made is None:
+            self._made = Runtime(self._rules)
+        return self._made
 
     def check(self, source: bytes, *, is_library: bool = False) -> int:
         """Compiles a source. Returns the steps that this takes without a cache."""
@@ -32,7 +34,7 @@ class Sandbox:
     def inspect(self, source: bytes, host: Host) -> list[Registered]:
         """Loads a library. Returns its functions, in the order of their registration."""
         host.steps += self.check(source, is_library=True)
-        found: Any = self._runtime.run(b"inspect", source, None, ((), ()), host)
+        found: Any = self._runtime.run(b"inspect", source, None, (), (), host)
         if isinstance(found, ErrorReply):
             raise CommandError(f"Error registering functions: {found}")
         return [
@@ -48,7 +50,7 @@ class Sandbox:
         arguments: Sequence[bytes],
         host: Host,
     ) -> Reply:
-        return self._runtime.run(b"script", source, sha, (keys, arguments), host)
+        return self._runtime.run(b"script", source, sha, keys, arguments, host)
 
     def run_function(
         self,
@@ -59,4 +61,4 @@ class Sandbox:
         host: Host,
     ) -> Reply:
         """Calls a function of a library, by the name that `inspect` has returned."""
-        return self._runtime.run(b"call", source, name, (keys, arguments), host)
+        return self._runtime.run(b"call", source, name, keys, arguments, host)

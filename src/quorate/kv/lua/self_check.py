@@ -48,7 +48,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "3453a065"),
+        ("83b7ba46", "02091d2b"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -56,7 +56,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "61b4ce72"),
+        ("089d190d", "f2f0164f"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -73,7 +73,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "9e39ee93"),
+        ("91399708", "7f66444c"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -82,7 +82,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order and case of strings",
-        ("cee0535e", "e49a2663"),
+        ("cee0535e", "e282c85f"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
@@ -97,7 +97,7 @@ PROBES = (
            end""",
     ),
     LuaProbe(
-        "the limit on work", ("60ed767f", "1f1edd5f"), "while true do redis.call('ECHO', '') end"
+        "the limit on work", ("60ed767f", "c9b7a85d"), "while true do redis.call('ECHO', '') end"
     ),
 )
 

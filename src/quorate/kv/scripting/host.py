@@ -76,6 +76,7 @@ _CALLABLE: Final = {
     if name not in _FORBIDDEN_SINCE
 } | _SERVER.commands
 """`WAIT` is forbidden only below its level."""
+_SELECT: Final = _CALLABLE[b"SELECT"]
 
 
 class ScriptHost:
@@ -105,7 +106,7 @@ class ScriptHost:
         self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
         self._first_steps = self.steps
         self._context = context
-        self._place = context.index, context.position
+        self._position = context.position
         self._database = context.keyspace.databases.index(context.database)
         self._is_read_only = is_read_only
         self._is_full = context.keyspace.is_full
@@ -121,7 +122,7 @@ class ScriptHost:
     @property
     def seed(self) -> int:
         """For `math.random`: equal on every node, and different for each run."""
-        return Random(*self._place).below(2**53)
+        return Random(self._context.index, self._position).below(2**53)
 
     @property
     def used_steps(self) -> int:
@@ -224,17 +225,14 @@ class ScriptHost:
         if command.is_write:
             if self._is_read_only:
                 raise CommandError("Write commands are not allowed from read-only scripts.")
-            if self._is_full and "denyoom" in command.flags:
+            if self._is_full and command.may_add_data:
                 raise out_of_memory()
             self._is_full = False  # a script that has begun to write may finish
-            if max(map(len, arguments)) > MAX_KEY_BYTES and any(
-                len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(arguments)
-            ):
-                raise CommandError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
+            _check_key_sizes(command, arguments)
         return command
 
     def _execute(self, command: Command, arguments: list[bytes]) -> Reply:
-        if command.name == "select":
+        if command is _SELECT:
             number = parse_integer(arguments[1])
             if not 0 <= number < DATABASES:
                 raise CommandError("DB index is out of range")
@@ -249,7 +247,7 @@ class ScriptHost:
         else:
             reply = self._old_budget.execute(context, command, arguments, self)
         if command.is_write:
-            context.check_memory(may_add_data="denyoom" in command.flags)
+            context.check_memory(may_add_data=command.may_add_data)
         return reply
 
     def _execute_counted(self, command: Command, arguments: list[bytes]) -> Reply:
@@ -262,6 +260,14 @@ class ScriptHost:
             self.steps = context.steps + (
                 context.steps - first + _UNDO_STEPS if command.is_write else 0
             )
+
+
+def _check_key_sizes(command: Command, arguments: list[bytes]) -> None:
+    for argument in arguments:
+        if len(argument) > MAX_KEY_BYTES:
+            if any(len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(arguments)):
+                raise CommandError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
+            return
 
 
 def spend_on_scripts(context: Context, steps: int) -> None:

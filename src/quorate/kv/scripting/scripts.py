@@ -50,7 +50,9 @@ def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
     Each doubling of their size has a key of its own: a quick run with one item says nothing about a
     batch of a thousand.
     """
-    size = sum(map(len, arguments)) + _ARGUMENT_BYTES * len(arguments)
+    size = 0
+    for argument in arguments:
+        size += _ARGUMENT_BYTES + len(argument)
     return crc32(name, (size // _SMALL_CALL_BYTES).bit_length())
 
 
@@ -60,7 +62,8 @@ def split_keys(count: int, arguments: tuple[bytes, ...]) -> tuple[list[bytes], l
         raise CommandError("Number of keys can't be greater than number of args")
     if count < 0:
         raise CommandError("Number of keys can't be negative")
-    return [*arguments[:count]], [*arguments[count:]]
+    words = list(arguments)
+    return words[:count], words[count:]
 
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
@@ -99,7 +102,7 @@ def _runner(
     context: Context, script: SavedScript, sha: bytes, keys: list[bytes], arguments: list[bytes]
 ) -> Callable[[ScriptHost], Reply]:
     sandbox = context.keyspace.scripts.sandbox(context.level)
-    return partial(sandbox.run_script, script.source, sha, keys, arguments)
+    return lambda host: sandbox.run_script(script.source, sha, keys, arguments, host)
 
 
 def _eval(
@@ -117,11 +120,11 @@ def _evalsha(
 ) -> Reply:
     if len(sha) == _SHA_BYTES:
         keys, arguments = split_keys(parse_integer(numkeys), rest)
-        script = context.keyspace.scripts.use(sha.lower())
+        name = sha.lower()
+        script = context.keyspace.scripts.use(name)
         if script is not None:
             host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-            run = _runner(context, script, sha.lower(), keys, arguments)
-            return host.run(run, cost_key(sha, rest))
+            return host.run(_runner(context, script, name, keys, arguments), cost_key(sha, rest))
     raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
 
 

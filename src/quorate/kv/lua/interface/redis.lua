@@ -1,11 +1,8 @@
 -- The table `redis`.
 local sandbox = ...
-local python, charge, units_left = sandbox.python, sandbox.charge, sandbox.units_left
-local allocate, type, select, call = sandbox.allocate, type, select, python.call
+local python, charge, type, select = sandbox.python, sandbox.charge, type, select
 
-local CALL_UNITS, WORD_UNITS, NUMBER_UNITS, LOG_UNITS = 500, 15, 100, 3000
-local MAX_TEXT = 65536
-local MAX_WORDS = sandbox.MAX_WORDS
+local LOG_UNITS, MAX_TEXT = 3000, 65536
 
 local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
@@ -31,54 +28,9 @@ local function whole(value)
   return (math.modf(sandbox.number(value) or 0))
 end
 
--- Pays for a command, or returns what is wrong with it.
-local function check_words(...)
-  local words, count = { ... }, select("#", ...)
-  local units = CALL_UNITS + WORD_UNITS * count
-  for index = 1, count do
-    local word = words[index]
-    local kind = type(word)
-    if kind == "string" then
-      units = units + #word / 8
-    elseif kind == "number" then
-      units = units + (word % 1 == 0 and word * word < 1e36 and NUMBER_UNITS or 5 * NUMBER_UNITS)
-    else
-      charge(count)
-      return failure("Lua redis lib command arguments must be strings or integers")
-    end
-  end
-  allocate(units)
-  if count > MAX_WORDS then
-    return failure("a command of a script has at most " .. MAX_WORDS .. " words: send it in parts")
-  end
-  return count == 0 and failure("Please specify at least one argument for this redis lib call")
-end
-
-local function caller(raises)
-  return function(...)
-    local problem = check_words(...)
-    if not problem then
-      local units, kind, value = call(units_left(), sandbox.run.resp, ...)
-      charge(units)
-      if not kind then return value end
-      if kind == "ok" then return { ok = value } end
-      problem = value
-    end
-    if raises then error(problem) end
-    return problem
-  end
-end
-
-redis.call, redis.pcall = caller(true), caller(false)
-
-function redis.acl_check_cmd(...)
-  local problem = check_words(...)
-  if problem then error(problem) end
-  local units, may = python.may_call(units_left(), ...)
-  charge(units)
-  if may == nil then refuse("Invalid command passed to redis.acl_check_cmd()") end
-  return may
-end
+-- `calls.lua` defines these. Their slots are taken here, which decides the order of `pairs(redis)`.
+redis.call, redis.pcall = false, false
+redis.acl_check_cmd = false
 
 function redis.setresp(...)
   if select("#", ...) ~= 1 then refuse("redis.setresp() requires one argument.") end
@@ -148,4 +100,5 @@ end
 
 function redis.debug() end
 
-sandbox.globals.redis, sandbox.refuse, sandbox.text_of = redis, refuse, text_of
+sandbox.globals.redis = redis
+sandbox.failure, sandbox.refuse, sandbox.text_of = failure, refuse, text_of

@@ -4,18 +4,24 @@
 -- For an array, a map or a set, the value is the number of the items that follow.
 local sandbox = ...
 local charge = sandbox.charge
-local type, rawget, next = type, rawget, sandbox.next
+local type, rawget, next, metatable_of = type, rawget, sandbox.next, debug.getmetatable
 
 local MAX_DEPTH, ITEM_UNITS, TAGGED_UNITS = 32, 60, 250
+local ITEM_BYTES, SMALL_BYTES = 56, 65536
+
+-- Python copies a string for each place in the result at which it stands.
+local text_bytes = 0
 
 local function field(value, name, kind)
   local found = rawget(value, name)
   return type(found) == kind and found
 end
 
-local function tagged(list, kind, value)
-  charge(TAGGED_UNITS + (type(value) == "string" and 2 * #value or 0))
-  local length = #list
+-- Each function that writes takes the list and its length, and returns the new length.
+local function tagged(list, length, kind, value)
+  local size = type(value) == "string" and #value or 0
+  charge(TAGGED_UNITS + 2 * size)
+  text_bytes = text_bytes + size
   list[length + 1] = true -- one by one: only the array part of a table is traversed in order
   list[length + 2] = kind
   list[length + 3] = value
@@ -24,55 +30,74 @@ end
 
 local write
 
-local function write_items(list, kind, items, depth)
+local function write_items(list, length, kind, items, depth)
   if depth > MAX_DEPTH then
     sandbox.halt("the reply of the script is nested more than " .. MAX_DEPTH .. " deep")
   end
-  local place, count = tagged(list, kind, 0), 0
+  length = tagged(list, length, kind, 0)
+  local place, count = length, 0
   if kind == "array" then
     for index, item in ipairs(items) do
-      write(list, item, depth)
-      count = index
+      length, count = write(list, length, item, depth), index
     end
   else
     for key, value in next, items do
-      write(list, key, depth)
-      if kind == "map" then write(list, value, depth) end
+      length = write(list, length, key, depth)
+      if kind == "map" then length = write(list, length, value, depth) end
       count = count + (kind == "map" and 2 or 1)
     end
   end
   list[place] = count
+  return length
 end
 
-local function write_table(list, value, depth)
-  if field(value, "err", "string") then return tagged(list, "err", value.err) end
-  if field(value, "ok", "string") then return tagged(list, "ok", value.ok) end
+-- Returns nil for a table without a field that makes it a reply of its own kind.
+local function write_by_field(list, length, value, depth)
+  if field(value, "err", "string") then return tagged(list, length, "err", value.err) end
+  if field(value, "ok", "string") then return tagged(list, length, "ok", value.ok) end
   if field(value, "double", "number") then -- as text, because -0 would arrive as 0
     charge(2 * TAGGED_UNITS)
     local double = value.double
-    return tagged(list, "double", double ~= double and "nan" or string.format("%.17g", double))
+    local text = double ~= double and "nan" or string.format("%.17g", double)
+    return tagged(list, length, "double", text)
   end
-  if field(value, "big_number", "string") then return tagged(list, "line", value.big_number) end
+  if field(value, "big_number", "string") then
+    return tagged(list, length, "line", value.big_number)
+  end
   local verbatim = field(value, "verbatim_string", "table")
   if verbatim and field(verbatim, "format", "string") and field(verbatim, "string", "string") then
-    return write(list, verbatim.string, depth)
+    return write(list, length, verbatim.string, depth)
   end
-  if field(value, "map", "table") then return write_items(list, "map", value.map, depth + 1) end
-  if field(value, "set", "table") then return write_items(list, "set", value.set, depth + 1) end
-  return write_items(list, "array", value, depth + 1)
+  local kind = field(value, "map", "table") and "map" or field(value, "set", "table") and "set"
+  return kind and write_items(list, length, kind, value[kind], depth + 1) or nil
 end
 
-function write(list, value, depth)
-  local kind = type(value)
-  if kind == "table" then return write_table(list, value, depth) end
-  if kind == "boolean" and sandbox.run.resp == 3 then return tagged(list, "boolean", value) end
-  charge(kind == "string" and ITEM_UNITS + #value / 8 or ITEM_UNITS)
-  if kind ~= "string" and kind ~= "number" then value = value == true and 1 end
-  list[#list + 1] = value
+local function may_have_field(value)
+  return metatable_of(value) or value.err or value.ok or value.double or value.big_number
+    or value.verbatim_string or value.map or value.set
+end
+
+function write(list, length, value, depth)
+  local kind, size = type(value), 0
+  if kind == "string" then
+    size = #value
+  elseif kind == "table" then
+    return may_have_field(value) and write_by_field(list, length, value, depth)
+      or write_items(list, length, "array", value, depth + 1)
+  elseif kind == "boolean" and sandbox.run.resp == 3 then
+    return tagged(list, length, "boolean", value)
+  elseif kind ~= "number" then
+    value = value == true and 1
+  end
+  charge(ITEM_UNITS + size / 8)
+  text_bytes, list[length + 1] = text_bytes + size, value
+  return length + 1
 end
 
 function sandbox.flatten(value)
-  local list = {}
-  write(list, value, 0)
+  text_bytes = 0
+  local list = { false } -- the slot saves most results a resize
+  local bytes = write(list, 0, value, 0) * ITEM_BYTES + text_bytes
+  if bytes > SMALL_BYTES then sandbox.make_room(bytes) end
   return list
 end

@@ -2,6 +2,7 @@
 local sandbox = ...
 local freeze, flatten, text_of = sandbox.freeze, sandbox.flatten, sandbox.text_of
 local create, resume = sandbox.create_thread or coroutine.create, coroutine.resume
+local gcinfo, select, unpack = gcinfo, select, unpack
 
 local MAX_UNPACKED, MIN_GARBAGE_KIB, STEP_KIB = 1000, 512, 8
 
@@ -102,25 +103,24 @@ local function describe(problem, thread, name)
   return flatten({ err = text })
 end
 
--- Takes two tables, or the number of keys and then all words. Returns `KEYS` and `ARGV`.
-local function split_words(key_count, ...)
-  if type(key_count) == "table" then return key_count, ... end
-  local words, keys, arguments = { ... }, {}, {}
-  for index = 1, key_count do keys[index] = words[index] end
-  for index = key_count + 1, #words do arguments[index - key_count] = words[index] end
-  return keys, arguments
+-- Takes nil and two tables, or the slots of `KEYS` and then the slots of both. Returns both.
+local function split_words(key_slots, ...)
+  if not key_slots then return ... end
+  return { unpack({ ... }, 1, key_slots) }, { select(key_slots + 1, ...) }
 end
 
 -- Returns the units that are left, the text of a limit or nil, and the flat result. A short list
--- follows as single values, after a nil.
-local function run(task, body, longest_code, max_bytes, name, units, ...)
+-- follows as single values, after a nil. `gross_units` is the budget before the source and the
+-- words were paid for.
+local function run(task, body, longest_code, max_bytes, name, gross_units, units, ...)
   local keys, arguments = split_words(...)
   sandbox.open_budget(units)
   -- A new coroutine has a new stack, which overflows at the same depth every time.
   local thread = sandbox.watch(create(tasks[task]))
   sandbox.run = {
     thread = thread, environment = script_environment, longest_code = longest_code, resp = 2,
-    max_bytes = max_bytes, widest = 0, passes = 0, removed = {}, usages = {}, bytes_by_length = {},
+    max_bytes = max_bytes, gross_units = gross_units, widest = 0, passes = 0,
+    removed = {}, usages = {}, bytes_by_length = {},
   }
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end
@@ -128,8 +128,8 @@ local function run(task, body, longest_code, max_bytes, name, units, ...)
   sandbox.run, script_globals.KEYS, script_globals.ARGV = false, false, false
   thread, keys, arguments = nil, nil, nil
   tidy()
-  if sandbox.is_fatal(limit) or not (succeeded or limit) then error(limit or result, 0) end
-  if limit then return left, limit, nil end
+  if limit and not sandbox.is_fatal(limit) then return left, limit, nil end
+  if limit or not succeeded then error(limit or result, 0) end
   if #result > MAX_UNPACKED then return left, nil, result end
   return left, nil, nil, unpack(result)
 end

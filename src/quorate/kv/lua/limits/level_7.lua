@@ -1,9 +1,8 @@
--- What level 7 adds to the guards, the compiler and the results that it shares with level 6.
+-- What level 7 adds to the guards and the compiler that it shares with level 6.
 local sandbox = ...
-local getinfo, select, type = debug.getinfo, select, type
+local getinfo, select = debug.getinfo, select
 
 local HOLD_UNITS, CODE_BYTES_PER_STEP, COPIES_OF_SOURCE = 40, 4, 6
-local RESULT_ITEM_BYTES, SMALL_RESULT_BYTES = 56, 65536
 local FEW_FRAMES = 32
 
 -- Only frames that are still under way can pass values on, so a short stack has few of them.
@@ -39,16 +38,4 @@ function sandbox.compile(source, ...)
   local steps, problem, body, longest = sandbox.uncounted(compile, source, ...)
   if run and body then run.code_bytes = (run.code_bytes or 0) + CODE_BYTES_PER_STEP * steps end
   return steps, problem, body, longest
-end
-
--- Python copies a string for each place in the result at which it stands.
-local flatten = sandbox.flatten
-function sandbox.flatten(value)
-  local list, bytes = flatten(value), 0
-  for index = 1, #list do
-    local item = list[index]
-    bytes = bytes + (type(item) == "string" and #item or 0) + RESULT_ITEM_BYTES
-  end
-  if bytes > SMALL_RESULT_BYTES then sandbox.make_room(bytes) end
-  return list
 end

@@ -3,10 +3,9 @@
 local sandbox = ...
 local python, pause = sandbox.python, sandbox.python.pause
 local concat, match, rep, sub = table.concat, string.match, string.rep, string.sub
-local select, floor, reverse = select, math.floor, string.reverse
+local floor, reverse = math.floor, string.reverse
 
 local PART_BYTES, BUFFER_BYTES, PART_ITEMS, FEW_ITEMS = 262144, 8192, 16384, 64
-local MAX_STACKED_WORDS = 7990 -- lupa needs the rest of the 8,000 slots that a C function has
 local MAX_SAMPLED_BYTES = sandbox.MAX_SAMPLED_BYTES
 
 -- Beyond its buffer, C joins strings in pairs, and leaves many copies of each byte as garbage.
@@ -59,14 +58,6 @@ function sandbox.skip(text, pattern)
     pause()
   end
   return #text + 1
-end
-
-for _, name in ipairs({ "call", "may_call" }) do
-  local call, call_with_list = python[name], python.call_with_list
-  python[name] = function(...)
-    if select("#", ...) <= MAX_STACKED_WORDS then return call(...) end
-    return call_with_list(call, { ... })
-  end
 end
 
 local add_string = python.add_string

@@ -1,0 +1,229 @@
+"""What passes between a running script and its host: arguments, commands, replies and work."""
+
+import hashlib
+import mmap
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from quorate.kv.lua.conversion import (
+    BYTES_PER_UNIT,
+    EXACT,
+    ITEM_BYTES,
+    ITEM_UNITS,
+    MAX_SINGLE_VALUES,
+    Converter,
+    Tables,
+    as_slots,
+    lua_bytes,
+    number_text,
+)
+from quorate.kv.lua.host import Host, LimitError, Rules
+from quorate.kv.lua.similar_strings import HASHED_BYTES, SimilarStrings
+from quorate.protocol.replies import OK, ErrorReply, Reply, SimpleString
+from quorate.slices import PART_ITEMS, pause_point
+
+SPARE_BYTES: Final = 4 * 1024 * 1024
+"""From level 7 on, further memory is checked when a script needs it."""
+_SMALL_BYTES: Final = 64 * 1024
+_RUN_UNITS: Final = 600
+_ARGUMENT_UNITS: Final = 20
+_CALL_UNITS: Final = 200
+_WORD_UNITS: Final = 15
+_INTEGER_UNITS: Final = 30
+_DOUBLE_UNITS: Final = 500
+_MAX_WORDS: Final = 1_000_000
+
+_Answer = tuple[object, ...]
+"""For `receive` in `calls.lua`: a price, the kind of a reply or None, and its values."""
+
+
+def check_memory(size: float) -> None:
+    """Raises `OSError` unless a script could get this much memory. No page is touched.
+
+    If an allocation fails while lupa hands a value to Lua, the process hangs with the GIL held.
+    """
+    mmap.mmap(-1, int(size), flags=mmap.MAP_PRIVATE).close()
+
+
+def too_much_memory(max_bytes: int) -> bytes:
+    return (
+        b"memory exceeds maximum allowed for a script (%d bytes): hold less at a time, or raise "
+        b"maxmemory" % max_bytes
+    )
+
+
+class _WordsError(Exception):
+    """The values of a call are no command. The argument is the text for the script."""
+
+
+class Bridge:
+    """Serves one run at a time, between `open` and `close`.
+
+    Args:
+        make_room: takes the bytes of a large reply, and returns whether they fit into Lua.
+    """
+
+    __deletable__ = ("_host",)  # for mypyc
+    _host: Host
+
+    def __init__(
+        self,
+        rules: Rules,
+        tables: Tables,
+        strings: SimilarStrings,
+        make_room: Callable[[int], bool],
+    ) -> None:
+        self._raised: BaseException | None = None
+        self._tables = tables
+        self._strings = strings
+        self._make_room = make_room
+        self._units_per_step = rules.units_per_step
+        self._counts_memory = rules.counts_memory
+        self._has_thin_calls = rules.has_thin_calls
+        self._max_steps = self._word_units = self._command_units = self._reply_bytes = 0
+
+    def open(self, host: Host) -> int:
+        """Begins a run. Returns its budget in units."""
+        self._host, self._max_steps, self._command_units = host, host.max_steps, 0
+        return (self._max_steps - host.steps) * self._units_per_step
+
+    def close(self) -> BaseException | None:
+        """Ends a run. Returns the exception of its host, if there was one."""
+        del self._host
+        self._strings.clear()
+        raised, self._raised = self._raised, None
+        return raised
+
+    def steps_at(self, left: int) -> int:
+        """Returns the steps of the host when this many units are left."""
+        return self._max_steps - left // self._units_per_step
+
+    def take_arguments(
+        self, budget: int, keys: Sequence[bytes], arguments: Sequence[bytes]
+    ) -> list[object]:
+        """Returns the budget that is left, and keys and arguments as `running.lua` takes them."""
+        texts, size = [*keys, *arguments], 0
+        for text in texts:
+            size += len(text)
+        units = budget - _RUN_UNITS - _ARGUMENT_UNITS * len(texts) - size // BYTES_PER_UNIT
+        self._reply_bytes = size + ITEM_BYTES * len(texts)
+        if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
+            if self._reply_bytes > self._host.max_bytes:
+                raise LimitError(too_much_memory(self._host.max_bytes).decode())
+            check_memory(SPARE_BYTES + self._reply_bytes)
+        for text in texts:
+            if units >= 0 and len(text) >= HASHED_BYTES:
+                units -= self._strings.add(text)
+                if self._reply_bytes > _SMALL_BYTES:
+                    pause_point()
+        if units < 0:  # the run ends at once
+            return [units, 0]
+        price, tables = budget - units, self._tables
+        if len(texts) > MAX_SINGLE_VALUES or price > tables.units_at_once:
+            return [units, None, tables.make(keys, price), tables.make(arguments, price)]
+        key_slots = as_slots([*keys])
+        return [units, len(key_slots), *key_slots, *as_slots([*arguments])]
+
+    # ------------------------------------------------------------------ for Lua
+
+    def call(self, left: float, resp: int, *values: object) -> _Answer:
+        """Executes a command, if the units that are left pay for its words."""
+        try:
+            words = self._read_words(values)
+        except _WordsError as error:
+            return self._word_units, b"refused", error.args[0]
+        budget, units = int(left), self._word_units
+        if units > budget and self._has_thin_calls:
+            return units, None, None
+        host = self._host
+        host.steps = before = self.steps_at(budget - units)
+        try:
+            reply = host.call(words)
+        except BaseException as error:  # the budget may end before Lua has passed it on
+            self._raised = error
+            raise
+        command_units = (host.steps - before) * self._units_per_step
+        self._command_units += command_units
+        return self._answer(reply, units + command_units, left, resp)
+
+    def may_call(self, left: float, *values: object) -> tuple[int, bool | None]:
+        """Returns a price, and what `Host.may_call` does."""
+        words, host = self._read_words(values), self._host
+        host.steps = before = self.steps_at(int(left))
+        may = host.may_call(words)
+        return self._word_units + (host.steps - before) * self._units_per_step, may
+
+    def check_call(self, left: float, _resp: int, *values: object) -> _Answer:
+        """Does what `may_call` does, with the arguments and the answer of `call`."""
+        try:
+            units, may = self.may_call(left, *values)
+        except _WordsError as error:
+            return self._word_units, b"refused", error.args[0]
+        if may is None:
+            return units, b"refused", b"Invalid command passed to redis.acl_check_cmd()"
+        return units, None, may
+
+    def checkpoint(self) -> tuple[int, int]:
+        """Pauses. Returns the units of the commands so far, and the bytes that Lua was given."""
+        pause_point()
+        return self._command_units, self._reply_bytes
+
+    def seed(self) -> int:
+        """Returns 48 bits. Without the hash, neighbouring seeds would give related numbers."""
+        return int.from_bytes(hashlib.sha256(str(self._host.seed).encode()).digest()[:6])
+
+    def log(self, severity: int, text: bytes) -> None:
+        self._host.log(severity, text)
+
+    def _read_words(self, values: tuple[Any, ...]) -> list[bytes]:
+        """Returns strings and numbers as a command, and sets `_word_units` to their price."""
+        words: list[bytes] = []
+        units = _CALL_UNITS + _WORD_UNITS * len(values)
+        is_valid = True
+        for value in values:
+            if type(value) is bytes:
+                units += len(value) // BYTES_PER_UNIT
+                words.append(value)
+            elif type(value) is int and -EXACT < value < EXACT:
+                units += _INTEGER_UNITS
+                words.append(b"%d" % value)
+            elif type(value) is float or type(value) is int:
+                units += _DOUBLE_UNITS
+                words.append(number_text(float(value)))
+            else:
+                is_valid = False
+            if len(words) % PART_ITEMS == PART_ITEMS - 1:
+                pause_point()
+        self._word_units = units if self._has_thin_calls else 0
+        if not is_valid:
+            raise _WordsError(b"Lua redis lib command arguments must be strings or integers")
+        if not words:
+            raise _WordsError(b"Please specify at least one argument for this redis lib call")
+        if len(words) > _MAX_WORDS:
+            text = b"a command of a script has at most %d words: send it in parts" % _MAX_WORDS
+            raise _WordsError(text)
+        return words
+
+    def _answer(self, reply: Reply, units: int, left: float, resp: int) -> _Answer:
+        if type(reply) is int:
+            return units, None, float(reply)
+        if reply is None:
+            return units + ITEM_UNITS, None, None if resp == 3 else False
+        if reply is OK or (type(reply) is SimpleString and reply == OK):
+            return units, b"ok", b"OK"
+        size = ITEM_BYTES + len(reply) if type(reply) is bytes else lua_bytes(reply)
+        if size > _SMALL_BYTES and self._counts_memory and not self._make_room(size):
+            return units, None, None
+        self._reply_bytes += size
+        if type(reply) is bytes:
+            return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
+        converter = Converter(self._tables, self._strings, left - units, resp)
+        if self._has_thin_calls:
+            value = converter.convert_to_slots(reply)
+        else:
+            value = converter.convert(reply)
+        self._command_units += converter.units
+        units += converter.units
+        if type(value) is list:
+            return units, b"array", *value
+        return units, b"err" if type(reply) is ErrorReply else None, value
