@@ -79,7 +79,7 @@ class Bridge:
         self._make_room = make_room
         self._units_per_step = rules.units_per_step
         self._counts_memory = rules.counts_memory
-        self._has_thin_calls = rules.has_thin_calls
+        self._has_shortcuts = rules.has_shortcuts
         self._max_steps = self._word_units = self._command_units = self._reply_bytes = 0
 
     def open(self, host: Host) -> int:
@@ -133,7 +133,7 @@ class Bridge:
         except _WordsError as error:
             return self._word_units, b"refused", error.args[0]
         budget, units = int(left), self._word_units
-        if units > budget and self._has_thin_calls:
+        if units > budget and self._has_shortcuts:
             return units, None, None
         host = self._host
         host.steps = before = self.steps_at(budget - units)
@@ -194,7 +194,7 @@ class Bridge:
                 is_valid = False
             if len(words) % PART_ITEMS == PART_ITEMS - 1:
                 pause_point()
-        self._word_units = units if self._has_thin_calls else 0
+        self._word_units = units if self._has_shortcuts else 0
         if not is_valid:
             raise _WordsError(b"Lua redis lib command arguments must be strings or integers")
         if not words:
@@ -218,7 +218,7 @@ class Bridge:
         if type(reply) is bytes:
             return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
         converter = Converter(self._tables, self._strings, left - units, resp)
-        if self._has_thin_calls:
+        if self._has_shortcuts:
             value = converter.convert_to_slots(reply)
         else:
             value = converter.convert(reply)

@@ -68,7 +68,7 @@ def finish(rules: Rules, dump: bytes, steps: int) -> tuple[int, bytes | None, by
     reader = Reader(dump, work)
     try:
         function = reader.function()
-        longest = instrument(function, work, holds_varargs=rules.counts_memory)
+        longest = instrument(function, work, rules)
     except TooComplexError as error:
         return work.steps, str(error).encode(), b"", 0
     return work.steps, None, reader.header + function.encode(), longest

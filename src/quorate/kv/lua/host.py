@@ -23,8 +23,8 @@ class Rules(NamedTuple):
         units_at_once: the tables of a reply that costs more are filled with pause points, which
             changes their layout.
         counts_memory: whether memory has a limit of its own.
-        has_thin_calls: whether `bridge` finds the price of a command's words, and passes a short
-            array as single values.
+        has_shortcuts: whether calls and guards take the quicker ways of `calls.lua` and
+            `shortcuts.lua`, which change the counted instructions.
     """
 
     first_files: tuple[str, ...]
@@ -36,7 +36,7 @@ class Rules(NamedTuple):
     max_repetitions: int
     units_at_once: int
     counts_memory: bool
-    has_thin_calls: bool
+    has_shortcuts: bool
 
 
 LEVEL_6: Final = Rules(
@@ -49,19 +49,19 @@ LEVEL_6: Final = Rules(
     max_repetitions=200,
     units_at_once=2**31,
     counts_memory=False,
-    has_thin_calls=False,
+    has_shortcuts=False,
 )
 LEVEL_7: Final = Rules(
     first_files=("budget", "memory", "long_calls", "removals"),
     interface_files=("calls", "results"),
-    last_files=("survey", "level_7"),
+    last_files=("survey", "level_7", "shortcuts"),
     units_per_step=8,
     max_source_bytes=2 * 1024 * 1024,
     max_compile_steps=1_500_000,
     max_repetitions=5_000,
     units_at_once=20_000,
     counts_memory=True,
-    has_thin_calls=True,
+    has_shortcuts=True,
 )
 
 

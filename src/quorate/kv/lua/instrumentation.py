@@ -16,34 +16,39 @@ from quorate.kv.lua.bytecode import (
     jump,
     wide,
 )
-from quorate.slices import PART_ITEMS, pause_point
+from quorate.kv.lua.host import Rules
+from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 _MAX_REGISTERS: Final = 250
 _FREE_REGISTERS: Final = 8
 _NEEDS_ARG_TABLE: Final = 4
 _SAFE_PARAMETERS: Final = 2
 _OBJECT_UNITS: Final = 12
+_IDLE_INSTRUCTIONS: Final = 4
+"""A price up to this one is paid by instructions that do nothing, which is quicker than a call."""
 
 _INSTRUCTION_STEPS: Final = 6
 _ADDED_STEPS: Final = 4
 
 _JUMPS: Final = frozenset({op.JMP, op.FORLOOP, op.FORPREP})
 _ARITHMETIC: Final = frozenset({op.ADD, op.SUB, op.MUL, op.DIV})
+_DEFINING: Final = frozenset({op.CLOSURE, op.MOVE, op.GETUPVAL})  # the last two name its upvalues
 _PLAIN: Final = frozenset(
     {op.MOVE, op.LOADK, op.LOADBOOL, op.GETUPVAL, op.GETGLOBAL, op.GETTABLE, op.SETUPVAL}
     | {op.SELF, op.NOT, op.JMP, op.EQ, op.TEST, op.TESTSET, op.FORLOOP, op.CLOSE}
 )
 
 
-def instrument(function: Prototype, work: CompileWork, *, holds_varargs: bool) -> int:
-    """Changes a function and its nested functions. Returns the length of the longest code.
-
-    With `holds_varargs`, a function shows its `...` to `survey.lua`, which could not find them.
-    """
+def instrument(function: Prototype, work: CompileWork, rules: Rules) -> int:
+    """Changes a function and its nested functions. Returns the length of the longest code."""
     work.spend(_INSTRUCTION_STEPS * len(function.code))
-    _Rewriter(function, work).rewrite(holds_varargs=holds_varargs)
-    inner = [instrument(child, work, holds_varargs=holds_varargs) for child in function.children]
+    _Rewriter(function, work, rules).rewrite()
+    inner = [instrument(child, work, rules) for child in function.children]
     return max([len(function.code), *inner])
+
+
+def _target_of(index: int, jump_word: int) -> int:
+    return index + 1 + (jump_word >> op.WIDE_SHIFT) - op.JUMP_BIAS
 
 
 def _is_open(word: int) -> bool:
@@ -63,19 +68,27 @@ def _table_size(code: int) -> int:
 
 
 class _Rewriter:
-    def __init__(self, function: Prototype, work: CompileWork) -> None:
+    def __init__(self, function: Prototype, work: CompileWork, rules: Rules) -> None:
         self._function = function
+        self._rules = rules
         self._work = work
         self._scratch = function.registers
         self._registers = 0
         self._reserve(3)
         self._moved_parameters = 0
         self._constants: dict[bytes | int, int] = {}
+        self._paid_until = 0
+        self._targets = {
+            _target_of(index, word)
+            for part in in_parts(range(len(function.code)))
+            for index in part
+            if (word := function.code[index]) & op.OPCODE_MASK in _JUMPS
+        }
 
-    def rewrite(self, *, holds_varargs: bool) -> None:
+    def rewrite(self) -> None:
         function = self._function
         code = self._move_parameters() + self._on_entry()
-        if holds_varargs and _uses_varargs(function):
+        if self._rules.counts_memory and _uses_varargs(function):  # for `survey.lua`
             code += self._call_with_varargs(b"hold")
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
@@ -95,12 +108,12 @@ class _Rewriter:
             if opcode not in _PLAIN:
                 is_open = _is_open(word)
                 if not was_open:
-                    added = self._before_open(index) if is_open else self._before(word)
+                    added = self._before_open(index) if is_open else self._before(index)
                     self._work.spend(_ADDED_STEPS * len(added))
                     code += added
                 was_open = is_open
             if opcode in _JUMPS:
-                jumps.append((len(code), index + 1 + (word >> op.WIDE_SHIFT) - op.JUMP_BIAS))
+                jumps.append((len(code), _target_of(index, word)))
             code += self._replace(word)
             lines += [function.lines[index]] * (len(code) - len(lines))
         starts.append(len(code))
@@ -155,10 +168,12 @@ class _Rewriter:
             return self._charge(units + 2 * _OBJECT_UNITS)
         return self._charge(units) if self._function.registers > _FREE_REGISTERS else []
 
-    def _before(self, word: int) -> list[int]:
+    def _before(self, index: int) -> list[int]:
+        word = self._function.code[index]
         opcode, a, b, c = fields(word)
         if opcode == op.SETTABLE:
-            return self._call(b"store", a, b, c)
+            is_constant = self._rules.has_shortcuts and b >= op.CONSTANT
+            return self._call(b"store_at_constant" if is_constant else b"store", a, b, c)
         if opcode == op.SETGLOBAL:
             return self._call(b"store_global")
         if opcode == op.CONCAT:
@@ -167,7 +182,8 @@ class _Rewriter:
             return [] if self._is_number(b) or self._is_number(c) else self._call(b"compare", b, c)
         if opcode in _ARITHMETIC or opcode in (op.MOD, op.POW, op.UNM, op.FORPREP):
             return self._before_arithmetic(opcode, a, b, c)
-        units = self._price(word)
+        is_in_series = opcode == op.CLOSURE and self._rules.has_shortcuts
+        units = self._series_price(index) if is_in_series else self._price(word)
         added = self._charge(units) if units else []
         if opcode == op.NEWTABLE and b + c > _FREE_REGISTERS:
             added += self._call_with(b"spread", _table_size(b) + 2 * _table_size(c))
@@ -205,6 +221,20 @@ class _Rewriter:
         values = {op.LOADNIL: b - a, op.VARARG: b, op.CALL: c}.get(opcode, 0)
         return values if values > _FREE_REGISTERS else 0
 
+    def _series_price(self, start: int) -> int:
+        """Returns the units for all functions that are defined in a row, at the first of them."""
+        if start < self._paid_until:
+            return 0
+        code, end = self._function.code, start + 1
+        units = self._price(code[start])
+        while code[end] & op.OPCODE_MASK in _DEFINING and end not in self._targets:
+            if end - start == PART_ITEMS:
+                break
+            units += self._price(code[end])
+            end += 1
+        self._paid_until = end
+        return units
+
     def _before_open(self, start: int) -> list[int]:
         """Guards a chain of instructions with nothing allowed between them, as in `f(g(...))`."""
         code, scratch = self._function.code, self._scratch
@@ -230,6 +260,8 @@ class _Rewriter:
         return [instruction(op.TEST, self._scratch), jump(len(code)), *code]
 
     def _charge(self, units: int) -> list[int]:
+        if units <= _IDLE_INSTRUCTIONS and self._rules.has_shortcuts:
+            return [jump(0)] * _IDLE_INSTRUCTIONS
         return self._call_with(b"charge", units)
 
     def _call_with(self, name: bytes, number: int) -> list[int]:

@@ -48,7 +48,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "02091d2b"),
+        ("83b7ba46", "935cca05"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -56,7 +56,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "f2f0164f"),
+        ("089d190d", "3dfb2ed5"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -65,7 +65,7 @@ PROBES = (
     ),
     LuaProbe(
         "arithmetic",
-        ("dc1e6f66", "4318d8b3"),
+        ("dc1e6f66", "b66c4ae1"),
         """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
              add(struct.pack('>dddd', n % 0.3, n % -3, n * 0.1 + 0.7, math.fmod(n, 0.7)))
            end
@@ -73,7 +73,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "7f66444c"),
+        ("91399708", "3d8beb47"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -82,14 +82,14 @@ PROBES = (
     ),
     LuaProbe(
         "the order and case of strings",
-        ("cee0535e", "e282c85f"),
+        ("cee0535e", "3fb473a4"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",
     ),
     LuaProbe(
         "errors and coroutines",
-        ("5901935a", "61973be7"),
+        ("5901935a", "589bd8b0"),
         """add(select(2, pcall(function() return out.missing.field end)))
            add(select(2, loadstring('x = = 1')))
            for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do

@@ -26,6 +26,7 @@ local function counted(...)
   return ...
 end
 
+sandbox.MAX_UNPACKED = MAX_UNPACKED
 globals._VERSION, globals.type, globals.getmetatable = _VERSION, type, getmetatable
 globals.rawequal, globals.rawget = rawequal, rawget
 

@@ -99,4 +99,4 @@ function sandbox.metamethod(value, event)
   return metatable and rawget(metatable, event)
 end
 
-sandbox.builtins = builtins
+sandbox.builtins, sandbox.frozen, sandbox.LINKS = builtins, frozen, LINKS

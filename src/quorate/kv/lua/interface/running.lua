@@ -31,7 +31,8 @@ local script_globals = new_globals({ KEYS = false, ARGV = false })
 local function_globals = new_globals({})
 local loading_globals = { redis = setmetatable(sandbox.redis_while_loading, STRICT) }
 freeze(setmetatable(loading_globals, STRICT))
-debug.setmetatable("", freeze({ __index = sandbox.globals.string }))
+getmetatable("").__index = sandbox.globals.string
+freeze(getmetatable(""))
 
 local library_view = {}
 local script_environment = new_environment({ __index = script_globals })
