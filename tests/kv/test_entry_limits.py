@@ -15,9 +15,9 @@ from quorate.kv.formats.entries import (
     ProposeMaxMemory,
     SetMaxMemory,
     decode_reply,
-    encode_reply,
     encode_request,
 )
+from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.formats.short_writes import encode_command
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.kv.writes import decode_long_write

@@ -1,7 +1,9 @@
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.syntax import Syntax
+from quorate.kv.table.syntax import Syntax, parse_integer
 
 SET = Syntax("SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]")
 
@@ -61,3 +63,20 @@ def test_wrong_options(options, text):
 def test_wrong_number_of_arguments(text, words):
     with pytest.raises(CommandError, match="wrong number of arguments for"):
         Syntax(text).parse(words.encode().split())
+
+
+@given(st.text("-0159/: ", max_size=21) | st.integers(-(2**64), 2**64).map(str))
+@example(str(2**63))
+@example(str(2**63 - 1))
+@example(str(-(2**63)))
+@example(str(-(2**63) - 1))
+def test_integer_has_64_bits_and_one_spelling(text):
+    if (
+        text.removeprefix("-").isdigit()
+        and str(int(text)) == text
+        and -(2**63) <= int(text) < 2**63
+    ):
+        assert parse_integer(text.encode()) == int(text)
+    else:
+        with pytest.raises(CommandError, match="not an integer"):
+            parse_integer(text.encode())

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection
 from quorate.archive.new_cluster import write_snapshot
 from quorate.archive.node_data import NodeData
 from quorate.archive.points_in_time import PointInTime
-from quorate.kv.formats.entries import encode_reply
+from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind

@@ -9,7 +9,8 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.blocking_writes import PutBack
-from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY, encode_reply
+from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY
+from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Probe, Side
 from quorate.protocol.replies import NULL_ARRAY, ErrorReply

@@ -24,6 +24,7 @@ from quorate.slices import in_parts, pause_point
 
 _FAILURE_STEPS: Final = 20
 _WATCHED_PER_PAUSE: Final = 256
+_NO_ERROR: Final = ErrorReply("ERR")
 
 TRANSACTED: Final[dict[bytes, Command]] = COMMANDS | CONSTANTS.commands
 """The commands that a transaction may have, by name in capitals."""
@@ -32,15 +33,26 @@ Calls = Iterable[tuple[int, list[bytes]]]
 """The database and the arguments of each command. A long transaction yields pause points too."""
 
 
-def commands_of(calls: Calls, level: int) -> set[Command] | None:
-    """Returns the commands that are called; None if a command or a database does not exist."""
-    commands: set[Command] = set()
+class TransactionTraits:
+    """What at least one command of a transaction does; `Command` explains the attributes."""
+
+    def __init__(self) -> None:
+        self.may_add_data = False
+        self.is_scripting = False
+        self.uses_channels = False
+
+
+def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
+    """Returns the traits of the called commands; None if a command or a database does not exist."""
+    traits = TransactionTraits()
     for database, arguments in calls:
         command = TRANSACTED.get(arguments[0]) if arguments else None
         if command is None or command.level > level or database >= DATABASES:
             return None
-        commands.add(command)
-    return commands
+        traits.may_add_data |= command.may_add_data
+        traits.is_scripting |= command.is_scripting
+        traits.uses_channels |= command.channel_right != 0
+    return traits
 
 
 def check(watched: list[Watched], calls: Calls, user: User, level: int) -> None:
@@ -76,7 +88,7 @@ class Execution:
     def __init__(self, max_reply_bytes: int) -> None:
         self._max_reply_bytes = max_reply_bytes
         self._reply_bytes = 0
-        self._last_error = ErrorReply("ERR")
+        self._last_error = _NO_ERROR
 
     def execute(self, context: Context, arguments: list[bytes], reader: int) -> Reply:
         """Executes the next command, and returns its reply or its error. See `Query.reader`.

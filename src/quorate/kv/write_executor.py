@@ -34,8 +34,8 @@ from quorate.kv.formats.entries import (
     SetMaxMemory,
     Shrink,
     Watched,
-    encode_reply,
 )
+from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.formats.short_writes import Append, ShortWrite
 from quorate.kv.formats.subscriptions import (
     CountSubscribers,
@@ -51,10 +51,9 @@ from quorate.kv.table.settings import with_changes, with_chosen_limit, with_defa
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import WITHOUT_DATA, AnyWrite, as_request
 from quorate.protocol.levels import Since
-from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply, Reply
+from quorate.protocol.replies import NULL_ARRAY, ErrorReply, Reply
 from quorate.slices import pause_point
 
-_encode: Final = msgspec.msgpack.Encoder().encode
 _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
@@ -176,10 +175,6 @@ class WriteExecutor:
         while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
             del arguments[-_ARGUMENTS_FREED_AT_ONCE:]
             pause_point()
-        if type(reply) is int:
-            return _encode(reply)
-        if reply is OK:  # both shortcuts save a call
-            return OK_REPLY
         return encode_reply(reply, cuts_arrays=level >= Since.REPLY_PARTS)
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
@@ -221,22 +216,22 @@ class WriteExecutor:
     ) -> bytes:
         keyspace, level = self._keyspace, self._context.level
         try:
-            commands = transactions.commands_of(calls, level)
+            traits = transactions.traits_of(calls, level)
         except msgspec.DecodeError:
             return MALFORMED_REPLY
-        if commands is None or level < Since.TRANSACTIONS:
+        if traits is None or level < Since.TRANSACTIONS:
             return MALFORMED_REPLY
         if any(each.database >= DATABASES for each in watched):
             return MALFORMED_REPLY
         self._context.check_permission = None
         if self._user_table.must_check(user, level) or (
             self._user_table.must_check_channels(user, level)
-            and any(command.channel_right or command.is_scripting for command in commands)
+            and (traits.uses_channels or traits.is_scripting)
         ):
             sender = self._user_table.find(user)
             transactions.check(watched, calls, sender, level)
             self._context.check_permission = sender.check
-        if keyspace.is_full and any(command.may_add_data for command in commands):
+        if keyspace.is_full and traits.may_add_data:
             raise out_of_memory()
         if level >= Since.WORK_CEILING:
             self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
@@ -244,8 +239,8 @@ class WriteExecutor:
             return encode_reply(NULL_ARRAY)
         if level < Since.LONG_TRANSACTIONS:
             return encode_reply(self._execute_in_budget(calls))
-        has_scripts = any(command.is_scripting for command in commands)
-        return encode_reply(self._execute_all(calls, has_scripts=has_scripts), cuts_arrays=True)
+        reply = self._execute_all(calls, has_scripts=traits.is_scripting)
+        return encode_reply(reply, cuts_arrays=True)
 
     def _execute_in_budget(self, calls: transactions.Calls) -> Reply:
         budget, commands = TransactionBudget(), transactions.TRANSACTED

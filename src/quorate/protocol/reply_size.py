@@ -19,9 +19,11 @@ def reply_bytes(reply: Reply, *, counts_all: bool = False) -> int:
     """
     if isinstance(reply, bytes):
         return len(reply)
-    if isinstance(reply, Shaped):
-        return reply_bytes(reply.items, counts_all=counts_all)
+    if reply is None or isinstance(reply, (int, float)):
+        return 0
     if not isinstance(reply, (list, tuple)):
+        if isinstance(reply, Shaped):  # last, because `isinstance` is slow for structs
+            return reply_bytes(reply.items, counts_all=counts_all)
         return _text_bytes(reply) if counts_all else 0
     size = _ITEM_BYTES * len(reply) if counts_all else 0
     for number, item in enumerate(reply):

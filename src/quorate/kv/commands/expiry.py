@@ -2,12 +2,13 @@
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.packing import Kept, Packed
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import Value
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.kv.table.syntax import Options
+from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import Reply
 
 EXPIRY = Family("generic", "Time to live")
@@ -18,7 +19,7 @@ _UNKNOWN_OPTION = "Unsupported option {}"
 
 def _deadline(context: Context, key: bytes) -> int:
     """Returns when a key expires; -1 if it does not, -2 if there is none."""
-    if context.database.get(key) is None:
+    if context.database.kept(key) is None:
         return -2
     deadline_ms = context.database.deadline(key)
     return -1 if deadline_ms is None else deadline_ms
@@ -34,8 +35,8 @@ def _date(context: Context, key: bytes) -> int:
     return deadline_ms if deadline_ms < 0 else context.keyspace.clock.date_of(deadline_ms)
 
 
-def _pay_for_change(context: Context, value: Value) -> None:
-    context.spend(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, Collection) else 0))
+def _pay_for_change(context: Context, value: Kept) -> None:
+    context.spend(DEADLINE_STEPS + (UNPACK_STEPS if isinstance(value, (Packed, Collection)) else 0))
 
 
 def _seconds(time_ms: int) -> int:
@@ -133,26 +134,15 @@ def pexpireat(context: Context, key: bytes, milliseconds: int) -> Reply:
 def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, command: str) -> int:
     """Lets a key expire `time_ms` after `start_ms`; if that is None, `time_ms` is a Unix time."""
     database, options = context.database, context.options
-    if "NX" in options and len(options) > 1:
-        raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
-    if "GT" in options and "LT" in options:
-        raise CommandError("GT and LT options at the same time are not compatible")
-    if not -MAX_INTEGER - 1 <= time_ms <= MAX_INTEGER - (start_ms or 0):
+    if options:
+        _check_options(options)
+    if not (fits_64_bits(time_ms) and fits_64_bits(time_ms + (start_ms or 0))):
         raise CommandError(f"invalid expire time in '{command}' command")
     deadline_ms = (
         context.keyspace.clock.time_of(time_ms) if start_ms is None else start_ms + time_ms
     )
-    value = database.get(key)
-    if value is None:
-        return 0
-    old = database.deadline(key)
-    # As in Redis, a key without a deadline counts as expiring later than any time.
-    if (
-        ("NX" in options and old is not None)
-        or ("XX" in options and old is None)
-        or ("GT" in options and (old is None or deadline_ms <= old))
-        or ("LT" in options and old is not None and deadline_ms >= old)
-    ):
+    value = database.kept(key)
+    if value is None or (options and not _is_allowed(options, database.deadline(key), deadline_ms)):
         return 0
     _pay_for_change(context, value)
     if deadline_ms <= context.time_ms:
@@ -163,6 +153,24 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     return 1
 
 
+def _check_options(options: Options) -> None:
+    if "NX" in options and len(options) > 1:
+        raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
+    if "GT" in options and "LT" in options:
+        raise CommandError("GT and LT options at the same time are not compatible")
+
+
+def _is_allowed(options: Options, old_ms: int | None, deadline_ms: int) -> bool:
+    """As in Redis, a key without a deadline counts as expiring later than any time."""
+    if old_ms is None:
+        return "XX" not in options and "GT" not in options
+    return not (
+        "NX" in options
+        or ("GT" in options and deadline_ms <= old_ms)
+        or ("LT" in options and deadline_ms >= old_ms)
+    )
+
+
 @EXPIRY.command(
     "PERSIST key",
     "write fast",
@@ -170,7 +178,7 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     level=2,
 )
 def persist(context: Context, key: bytes) -> Reply:
-    value = context.database.get(key)
+    value = context.database.kept(key)
     if value is None or context.database.deadline(key) is None:
         return 0
     _pay_for_change(context, value)

@@ -33,7 +33,7 @@ from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
 HASHES = Family("hash", "Hashes")
@@ -240,7 +240,7 @@ def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Rep
         total += 0 if old is None else parse_integer(old)
     except CommandError:
         raise CommandError("hash value is not an integer") from None
-    if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
+    if not fits_64_bits(total):
         raise CommandError("increment or decrement would overflow")
     _store(context, key, fields, field, str(total).encode(), b"hincrby")
     return total

@@ -1,6 +1,8 @@
 """The time by which keys expire."""
 
-NEVER = 2**63
+from typing import Final
+
+NEVER: Final = 2**63
 """Later than any deadline."""
 
 

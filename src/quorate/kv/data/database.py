@@ -9,38 +9,33 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
-from zlib import crc32
 
-from sortedcontainers import SortedList
-
-from quorate.kv.data.clock import NEVER, Clock
+from quorate.kv.data.clock import Clock
 from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.deadlines import Deadlines, key_of
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.hashed_dict import END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import EventClass, Notifier
-from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES, pack, size_of, unpack
-from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.values import (
-    CHANGE_SHIFT,
-    Changes,
+from quorate.kv.data.packing import (
+    DEADLINE_BYTES,
+    KEY_BYTES,
     Expiring,
-    Growing,
     Kept,
-    Leftovers,
     Stored,
-    String,
-    Value,
+    pack,
+    size_of,
+    unpack,
     with_deadline,
 )
+from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.values import CHANGE_SHIFT, Changes, Growing, Leftovers, String, Value
 from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
-TIME_BYTES: Final = 8
 _DRAWS = 5
-_SAMPLES = 16
 _SEARCHED = 3_000
 """A random key is drawn `_DRAWS` times, and then searched among this many neighbours."""
 
@@ -52,15 +47,6 @@ MAX_FREED_AT_ONCE: Final = 1_000
 
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan ends with the key that reaches this, because other commands wait meanwhile."""
-
-
-def _due(time_ms: int) -> bytes:
-    """Returns the beginning of the deadlines at this time. They sort by time, then by key."""
-    return time_ms.to_bytes(TIME_BYTES)
-
-
-def _first(deadlines: "SortedList[bytes]") -> int:
-    return int.from_bytes(deadlines[0][:TIME_BYTES]) if deadlines else NEVER
 
 
 class Database:
@@ -114,10 +100,8 @@ class Database:
         self._ledger = ledger
         self._walk: ReferenceType[DatabaseWalk] | None = None
         self._walks = 0
-        # Time and key as one string, which takes less memory than a tuple and is ignored by the
-        # garbage collector.
-        self._deadlines: SortedList[bytes] = SortedList()
-        self._field_deadlines: SortedList[bytes] = SortedList()  # the first one of each hash
+        self._deadlines = Deadlines()
+        self._field_deadlines = Deadlines()  # the first one of each hash
         self._values: HashedDict[Stored] = HashedDict()
         self._are_many_expired = False
         self._mean_ttl_ms = 0
@@ -133,16 +117,22 @@ class Database:
     @property
     def _expired(self) -> int:
         """How many keys are gone and not freed."""
-        return self._deadlines.bisect_left(_due(self._clock.now_ms + 1)) if self._deadlines else 0
+        now_ms = self._clock.now_ms
+        return 0 if now_ms < self._clock.next_ms else self._deadlines.count_due(now_ms)
 
     def get(self, key: bytes) -> Value | None:
         """Returns the value of a key, or None if it does not exist."""
+        kept = self.kept(key)
+        return None if kept is None else unpack(kept)
+
+    def kept(self, key: bytes) -> Kept | None:
+        """Does what `get` does, but leaves a small collection packed. `set` accepts the result."""
         stored = self._values.get(key)
         if stored is None or type(stored) is bytes:  # by far the most frequent
             return stored
         if not self._exists(stored):
             return None
-        return unpack(stored.value if type(stored) is Expiring else stored)
+        return stored.value if type(stored) is Expiring else stored
 
     def size_of(self, key: bytes) -> int | None:
         """Returns the computed memory of a key in bytes, or None if it does not exist."""
@@ -154,12 +144,11 @@ class Database:
         stored = self._values.get(key)
         return stored.deadline_ms if type(stored) is Expiring else None
 
-    def set(self, key: bytes, value: Value, deadline_ms: int | None = None) -> None:
+    def set(self, key: bytes, value: Kept, deadline_ms: int | None = None) -> None:
         """Sets the value of a key, and when it expires. Without a deadline it does not."""
         if self._journal.is_open:
             value = self._records().add_replacement(key, value, self.changes)
-        key_hash = crc32(key)
-        self.changes.of_some[key_hash >> CHANGE_SHIFT] = self._clock.index
+        self._note_index(key)
         self._events.key_changed(key)
         if self._notifier.classes:
             self._report_if_new(key, value)
@@ -167,13 +156,13 @@ class Database:
             self._replace(key, self._values.get(key), value, deadline_ms)
             return
         if deadline_ms is not None:
-            old = self._values.set_by_hash(key_hash, key, Expiring(value, deadline_ms))
+            old = self._values.set(key, Expiring(value, deadline_ms))
             self._move_deadline(key, old, deadline_ms)
             self._grow(KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value))
             if old is not None:
                 self._uncount(key, old)
             return
-        old = self._values.set_by_hash(key_hash, key, value)
+        old = self._values.set(key, value)
         if type(old) is bytes:  # by far the most frequent
             self._grow(len(value) - len(old))
             return
@@ -204,7 +193,7 @@ class Database:
         else:
             self._replace(key, old, value, None)
 
-    def _report_if_new(self, key: bytes, value: Value) -> None:
+    def _report_if_new(self, key: bytes, value: Kept) -> None:
         """Reports the key-space events that precede the storing of a value."""
         old = self._values.get(key)
         if old is not None:
@@ -235,17 +224,16 @@ class Database:
         self._grow(size_of(key, stored))
         if isinstance(value, Hash) and value.deadlines is not None:
             value.counted_deadline_ms = value.next_deadline_ms
-            self._field_deadlines.add(_due(value.counted_deadline_ms) + key)
+            self._field_deadlines.add(value.counted_deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
 
     def _move_deadline(self, key: bytes, old: Stored | None, deadline_ms: int | None) -> None:
-        old_deadline_ms = old.deadline_ms if type(old) is Expiring else None
-        if deadline_ms != old_deadline_ms:
-            if old_deadline_ms is not None:
-                self._deadlines.remove(_due(old_deadline_ms) + key)
-            if deadline_ms is not None:
-                self._deadlines.add(_due(deadline_ms) + key)
+        if type(old) is Expiring:
+            if deadline_ms is not None and deadline_ms == old.deadline_ms:
+                return
+            self._deadlines.remove(old.deadline_ms, key)
         if deadline_ms is not None:
+            self._deadlines.add(deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
 
     def delete(self, key: bytes) -> bool:
@@ -255,7 +243,7 @@ class Database:
                 self._records().add_removal(key, self.changes)
             else:
                 self._records().add_place(key, self.changes)
-        self.changes.of_some[crc32(key) >> CHANGE_SHIFT] = self._clock.index
+        self._note_index(key)
         old = self._values.pop(key)
         if old is None:
             return False
@@ -269,7 +257,7 @@ class Database:
     def _forget(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
         """Removes the deadlines and the counted memory of a removed value."""
         if type(old) is Expiring:
-            self._deadlines.remove(_due(old.deadline_ms) + key)
+            self._deadlines.remove(old.deadline_ms, key)
         self._uncount(key, old, used_again)
 
     def _uncount(self, key: bytes, old: Stored, used_again: Kept | None = None) -> None:
@@ -279,7 +267,7 @@ class Database:
         if not isinstance(value, Collection):
             return
         if value.counted_deadline_ms:
-            self._field_deadlines.remove(_due(value.counted_deadline_ms) + key)
+            self._field_deadlines.remove(value.counted_deadline_ms, key)
             value.counted_deadline_ms = 0
         if value is not used_again:
             if isinstance(value, Hash) and value.is_hashed:
@@ -318,9 +306,7 @@ class Database:
         expiring = len(self._deadlines) - first
         if not expiring:
             return len(self), 0, 0
-        samples = self._deadlines[first :: -(-expiring // _SAMPLES)]
-        times_ms = [int.from_bytes(deadline[:TIME_BYTES]) - now_ms for deadline in samples]
-        self._mean_ttl_ms = sum(times_ms) // len(times_ms)
+        self._mean_ttl_ms = self._deadlines.mean_ms(first) - now_ms
         return len(self), expiring, self._mean_ttl_ms
 
     def quick_counts(self) -> tuple[int, int, int]:
@@ -410,8 +396,14 @@ class Database:
     def _note_change(self, key: bytes) -> None:
         if self._journal.is_open:
             self._records().add(key, self.changes)
-        self.changes.of_some[crc32(key) >> CHANGE_SHIFT] = self._clock.index
+        self._note_index(key)
         self._events.key_changed(key)
+
+    def _note_index(self, key: bytes) -> None:
+        self.changes.of_some[self._slot_of(key)] = self._clock.index
+
+    def _slot_of(self, key: bytes) -> int:
+        return self._values.hash_of(key) >> CHANGE_SHIFT
 
     def note_change_of_all(self) -> None:
         """Notes that the database has another content than before."""
@@ -425,11 +417,11 @@ class Database:
         """
         if since < self._clock.shifted_index and self._has_deadlines(key):
             return True
-        value = self.get(key) if self._field_deadlines else None
+        value = self.get(key) if len(self._field_deadlines) else None
         if isinstance(value, Hash) and value.expired_at(self._clock.now_ms):
             return True
         changes = self.changes
-        return max(changes.of_all, changes.of_some.get(crc32(key) >> CHANGE_SHIFT, 0)) > since
+        return max(changes.of_all, changes.of_some.get(self._slot_of(key), 0)) > since
 
     def _has_deadlines(self, key: bytes) -> bool:
         stored = self._values.get(key)
@@ -520,7 +512,7 @@ class Database:
 
     def existing(self, keys: list[bytes]) -> list[bytes]:
         """Returns the keys from `buckets` that have not expired."""
-        if self._expired or self._field_deadlines:
+        if self._expired or len(self._field_deadlines):
             return [key for key in keys if self.size_of(key) is not None]
         return keys
 
@@ -547,20 +539,20 @@ class Database:
     # ------------------------------------------------------------------ expiry
 
     @property
-    def deadlines(self) -> "SortedList[bytes]":
-        """The keys that expire, each behind its deadline of `TIME_BYTES`; read-only."""
+    def deadlines(self) -> Deadlines:
+        """The keys that expire; read-only."""
         return self._deadlines
 
     @property
     def next_deadline_ms(self) -> int:
         """When the next key or field expires; `NEVER` if none does."""
-        return min(_first(self._deadlines), _first(self._field_deadlines))
+        return min(self._deadlines.first_ms, self._field_deadlines.first_ms)
 
     def free_expired_fields(self, count: int) -> int:
         """Frees up to `count` fields that have expired. Returns how many it freed."""
         freed, now_ms = 0, self._clock.now_ms
-        while freed < count and _first(self._field_deadlines) <= now_ms:
-            key = self._field_deadlines[0][TIME_BYTES:]
+        while freed < count and self._field_deadlines.first_ms <= now_ms:
+            key = key_of(self._field_deadlines.at(0))
             stored = self._values.get(key)
             fields = stored.value if type(stored) is Expiring else stored
             assert isinstance(fields, Hash)
@@ -581,15 +573,13 @@ class Database:
         self._are_many_expired = expired > LAST_EXPIRED or (self._are_many_expired and due == count)
         if due:
             leftovers, size = Leftovers(), self.size
-            deadlines = self._deadlines[:due]
-            del self._deadlines[:due]
-            for deadline in deadlines:
-                key = deadline[TIME_BYTES:]
+            for position in self._deadlines.take_first(due):
+                key = key_of(position)
                 if (old := self._values.pop(key)) is not None:
                     self._uncount(key, old)
                     self._events.key_changed(key)
                     self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
-                    leftovers.append((deadline, key, old))
+                    leftovers.append((position, key, old))
             if self._are_many_expired and expired <= LAST_EXPIRED:
                 self._ledger.free_later(leftovers, size - self.size)
         return due
@@ -600,8 +590,8 @@ class Database:
         Only walks that have begun may continue. `size` falls, but the ledger's size does not.
         """
         for deadlines in (self._deadlines, self._field_deadlines):
-            if deadlines:
-                del deadlines[-count:]
+            if len(deadlines):
+                deadlines.free(count)
                 return True
         for key, stored in self._values.take(count):
             self.size -= size_of(key, stored)

@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.hashed_dict import Walk
+from quorate.kv.data.packing import Packed, Stored, with_deadline
 from quorate.kv.data.types.collection import Collection, Parts
-from quorate.kv.data.values import Packed, Stored, String, Value, with_deadline
+from quorate.kv.data.values import String, Value
 
 Item = tuple[bytes, "String | Packed | Parts", int]
 """A key, its value, and when it expires; 0 if it does not. A collection is walked over."""

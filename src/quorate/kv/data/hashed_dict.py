@@ -27,23 +27,25 @@ from quorate.kv.data.ranks import Ranks, in_order
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.slices import pause_point
 
-BUCKET_KEYS = 256
+BUCKET_KEYS: Final = 256
 """A bucket with more keys is split."""
-MERGED_KEYS = 64
+MERGED_KEYS: Final = 64
 """Two halves with no more keys than this become one bucket again."""
 
 END = 2**32
 """The position after all keys."""
 
-_HASH_BITS = 32
-_POPS_PER_MERGE = 16
+_HASH_BITS: Final = 32
+_POPS_PER_MERGE: Final = 16
 """Not every removed key is worth a look at the other half."""
 LAST_TAKEN = 16
 """This many keys are taken at a time when few are left."""
 _TAKES_TO_THE_END = 64
-_MAX_DEPTH = 20
+_MAX_DEPTH: Final = 20
 """A bucket that shares this many bits of the hash is not split any more."""
 _LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
+_REMEMBERED_KEY_BYTES: Final = 256
+"""A longer key is not kept alive for its hash."""
 
 ValueT = TypeVar("ValueT")
 
@@ -67,6 +69,8 @@ class HashedDict(Generic[ValueT]):
         "_deepest",
         "_depths",
         "_directory",
+        "_last_hash",
+        "_last_key",
         "_length",
         "_ranks",
         "_shift",
@@ -83,7 +87,9 @@ class HashedDict(Generic[ValueT]):
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
         self._ranks: Ranks | None = None  # from the first call of `key_at` on
-        self.key_bytes = length_of_few(self._directory[0])
+        self._last_key = b""
+        self._last_hash = 0
+        self.key_bytes = length_of_few(first) if first else 0
 
     def copy(self) -> Self:
         """Returns an independent copy."""
@@ -108,23 +114,32 @@ class HashedDict(Generic[ValueT]):
         return self._length == 0 and len(self._directory) == 1
 
     @property
-    def _hash_of(self) -> Callable[[bytes], int]:
+    def _bucket_hash(self) -> Callable[[bytes], int]:
         """The hash for all keys of a bucket, with pause points if they are long."""
         return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
 
+    def hash_of(self, key: bytes) -> int:
+        """Returns the hash of a key. It remembers the last one: a command uses a key many times."""
+        if key is self._last_key:
+            return self._last_hash
+        key_hash = crc32(key)
+        if len(key) <= _REMEMBERED_KEY_BYTES:
+            self._last_key, self._last_hash = key, key_hash
+        return key_hash
+
+    def _bucket_of(self, key: bytes) -> dict[bytes, ValueT]:
+        return self._directory[self.hash_of(key) >> self._shift]
+
     def __contains__(self, key: bytes) -> bool:
-        return key in self._directory[crc32(key) >> self._shift]
+        return key in self._bucket_of(key)
 
     def get(self, key: bytes) -> ValueT | None:
         """Returns the value of a key, or None."""
-        return self._directory[crc32(key) >> self._shift].get(key)
+        return self._bucket_of(key).get(key)
 
     def set(self, key: bytes, value: ValueT) -> ValueT | None:
         """Sets the value of a key. Returns the old one, or None if there was none."""
-        return self.set_by_hash(crc32(key), key, value)
-
-    def set_by_hash(self, key_hash: int, key: bytes, value: ValueT) -> ValueT | None:
-        """Does what `set` does, for a key with a known hash."""
+        key_hash = self.hash_of(key)
         place = key_hash >> self._shift
         bucket = self._directory[place]
         if self._walk is not None:
@@ -142,7 +157,7 @@ class HashedDict(Generic[ValueT]):
 
     def pop(self, key: bytes) -> ValueT | None:
         """Removes a key. Returns its value, or None if there was none."""
-        key_hash = crc32(key)
+        key_hash = self.hash_of(key)
         place = key_hash >> self._shift
         bucket = self._directory[place]
         if key not in bucket:
@@ -186,7 +201,7 @@ class HashedDict(Generic[ValueT]):
         first, places = self._span(place)
         depth = self._depths[place] + 1
         halves: tuple[dict[bytes, ValueT], dict[bytes, ValueT]] = ({}, {})
-        shift, hash_of = _HASH_BITS - depth, self._hash_of
+        shift, hash_of = _HASH_BITS - depth, self._bucket_hash
         for key, value in self._directory[place].items():
             halves[hash_of(key) >> shift & 1][key] = value
         if self._ranks is not None:
@@ -237,7 +252,7 @@ class HashedDict(Generic[ValueT]):
 
         Nothing may change meanwhile.
         """
-        hash_of = self._hash_of
+        hash_of = self._bucket_hash
         while start < end:
             place = start >> self._shift
             bucket = self._directory[place]
@@ -251,7 +266,7 @@ class HashedDict(Generic[ValueT]):
         """Returns all keys in the order of `items`, and faster."""
         keys: list[bytes] = []
         for bucket in self.buckets():
-            keys += in_order(bucket, self._hash_of)
+            keys += in_order(bucket, self._bucket_hash)
         return keys
 
     def key_at(self, rank: int) -> bytes:
@@ -267,7 +282,7 @@ class HashedDict(Generic[ValueT]):
         leaf, within = ranks.find(rank)
         places = len(self._directory)
         first = (leaf << (places.bit_length() - leaf.bit_length())) - places
-        return ranks.order(leaf, self._directory[first], self._hash_of)[within]
+        return ranks.order(leaf, self._directory[first], self._bucket_hash)[within]
 
     def choose(self, below: Callable[[int], int]) -> bytes:
         """Returns a random key, each with the same probability.

@@ -7,22 +7,11 @@ written again and again.
 """
 
 from typing import Final, Protocol
-from zlib import crc32
 
 from quorate.kv.data.hashed_dict import HashedDict
-from quorate.kv.data.packing import unpack
+from quorate.kv.data.packing import Expiring, Kept, Packed, Stored, unpack, with_deadline
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import (
-    CHANGE_SHIFT,
-    Changes,
-    Expiring,
-    Growing,
-    Packed,
-    Stored,
-    String,
-    Value,
-    with_deadline,
-)
+from quorate.kv.data.values import CHANGE_SHIFT, Changes, Growing, String, Value
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
@@ -105,7 +94,7 @@ class Journal:
 
     def add_collection(self, value: Collection) -> None:
         """Lets an original record its changes."""
-        if id(value) not in self._changed and not value.is_small:
+        if not value.is_small and id(value) not in self._changed:
             self._changed[id(value)] = value
             value.begin_recording()
 
@@ -208,7 +197,7 @@ class KeyRecords:
                 self.originals.add(key)
             else:
                 size += len(value)
-                if isinstance(value, Growing):
+                if type(value) is not bytes:  # it may change in place
                     copy = bytes(value)
                     stored = (
                         Expiring(copy, stored.deadline_ms) if type(stored) is Expiring else copy
@@ -218,7 +207,7 @@ class KeyRecords:
 
     def add_place(self, key: bytes, changes: Changes) -> None:
         """Records only the index that `changes` has for the slot of a key."""
-        place = crc32(key) >> CHANGE_SHIFT
+        place = self._values.hash_of(key) >> CHANGE_SHIFT
         # Undo drops the `Changes` of a later swap as a whole.
         if changes is self._changes and place not in self._places:
             self._places[place] = changes.of_some.get(place)
@@ -228,7 +217,7 @@ class KeyRecords:
         self.add(key, changes)
         self._release(key)
 
-    def add_replacement(self, key: bytes, value: Value, changes: Changes) -> Value:
+    def add_replacement(self, key: bytes, value: Kept, changes: Changes) -> Kept:
         """Records that a key gets a value. Returns that value, or the original if it is equal."""
         self.add(key, changes)
         if isinstance(value, Collection):

@@ -1,15 +1,17 @@
-"""Packs small collections, and computes the memory of what a database keeps.
+"""The forms in which a database stores values, and their computed memory.
 
 The sizes decide which write is refused at `maxmemory`. So they follow from the content alone, and
 level 5 fixes them. `python -m benchmarks.collection_memory` compares them with real memory.
 """
 
-from typing import Final
+import gc
+from typing import Final, TypeAlias, final
 
 import msgspec
+from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import Expiring, Kept, Packed, Stored, Value
+from quorate.kv.data.values import Value
 
 KEY_BYTES: Final = 120
 """The memory of a key that holds a string, without the bytes of key and string."""
@@ -21,11 +23,62 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder().decode
 
 
+@final
+@mypyc_attr(acyclic=True)
+class Packed:
+    """A small collection as one string, which takes a fraction of the memory. It never changes.
+
+    Each command on it gets a collection of its own, and the database packs that again.
+
+    Args:
+        kind: the class of the collection.
+        data: its only part, encoded.
+        content_bytes: see `Collection`.
+    """
+
+    def __init__(self, kind: type[Collection], data: bytes, content_bytes: int) -> None:
+        self.kind = kind
+        self.data = data
+        self.content_bytes = content_bytes
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Expiring:
+    """A value with a time to live. It never changes.
+
+    Args:
+        value: the key's value until the deadline.
+        deadline_ms: the key is gone from the first entry on that is at or after this time.
+    """
+
+    def __init__(self, value: "Kept", deadline_ms: int) -> None:
+        self.value = value
+        self.deadline_ms = deadline_ms
+
+
+# There may be millions of these objects, so the garbage collector has to ignore them. `acyclic` has
+# that effect only in compiled code; interpreted code gets structs with equal attributes instead.
+for _sample in (Packed(Collection, b"", 0), Expiring(b"", 0)):
+    if gc.is_tracked(_sample):
+        _name = type(_sample).__name__
+        globals()[_name] = msgspec.defstruct(_name, vars(_sample), frozen=True, gc=False)
+
+Kept: TypeAlias = Value | Packed
+Stored: TypeAlias = Kept | Expiring
+
+
+def with_deadline(stored: Stored) -> tuple[Kept, int]:
+    """Returns a value, and when it expires; 0 if it does not."""
+    return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
+
+
 def pack(value: Collection) -> Kept:
     """Returns the form in which a collection is kept, and notes its present size in it."""
     if value.is_small:
         # Copied, because the encoder's result keeps the room that it had reserved.
-        return Packed(type(value), bytes(memoryview(_encode(value.packed()))), value.content_bytes)
+        data = b"".join([_encode(value.packed()), b""])
+        return Packed(type(value), data, value.content_bytes)
     value.counted_bytes = _COLLECTION_BYTES + value.size
     return value
 

@@ -14,6 +14,7 @@ _PART_BYTES = 2 * 1024 * 1024
 _UNNOTICED_BYTES = 16 * 1024
 
 
+@final
 class Growing(bytearray):
     """A string that was appended to. It grows in place: else each `APPEND` would copy the whole.
 
@@ -58,23 +59,6 @@ def _part_bytes(length: int) -> int:
     return -(-length // min(6, -(-length // _PART_BYTES)))
 
 
-@final  # `type(x) is Packed` is quick, where `isinstance` asks the metaclass
-class Packed(msgspec.Struct, frozen=True, gc=False):
-    """A small collection as one string, which takes a fraction of the memory.
-
-    Each command on it gets a collection of its own, and the database packs that again.
-
-    Attributes:
-        kind: the class of the collection.
-        data: its only part, encoded.
-        content_bytes: see `Collection`.
-    """
-
-    kind: type[Collection]
-    data: bytes
-    content_bytes: int
-
-
 class Leftovers(list[tuple[bytes, bytes, object]]):
     """The last of many keys that have expired: deadlines, keys and values.
 
@@ -89,28 +73,6 @@ class Leftovers(list[tuple[bytes, bytes, object]]):
 
 String: TypeAlias = bytes | Growing
 Value: TypeAlias = String | Collection
-Kept: TypeAlias = Value | Packed
-
-
-@final
-class Expiring(msgspec.Struct, frozen=True, gc=False):
-    """A value with a time to live.
-
-    Attributes:
-        value: the key's value until the deadline.
-        deadline_ms: the key is gone from the first entry on that is at or after this time.
-    """
-
-    value: Kept
-    deadline_ms: int
-
-
-Stored: TypeAlias = Kept | Expiring
-
-
-def with_deadline(stored: Stored) -> tuple[Kept, int]:
-    """Returns a value, and when it expires; 0 if it does not."""
-    return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
 def type_of(value: Value) -> str:

@@ -4,11 +4,11 @@
 deadlines, so they never meet a key that has none. Both orders are equal on all nodes.
 """
 
-from itertools import islice
 from typing import Final
 from zlib import crc32
 
-from quorate.kv.data.database import TIME_BYTES, Database
+from quorate.kv.data.database import Database
+from quorate.kv.data.deadlines import key_of
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.slices import pause_point
 
@@ -62,7 +62,7 @@ class Sweep:
 
     def jump(self, rank: int) -> None:
         """Moves the hand of a volatile sweep in front of the key with this rank."""
-        self.hand = self._behind_page = self.database.deadlines[rank - 1] if rank else b""
+        self.hand = self._behind_page = self.database.deadlines.at(rank - 1) if rank else b""
         self._page.clear()
         self._is_round_empty = not rank
 
@@ -88,7 +88,6 @@ class Sweep:
         return [((crc32(key) + 1).to_bytes(_POSITION_BYTES), key) for key in keys]
 
     def _next_by_deadline(self) -> list[tuple[bytes, bytes]]:
-        later = self.database.deadlines.irange(self.hand, inclusive=(False, True))
-        deadlines: list[bytes] = list(islice(later, _PAGE_KEYS))
-        self._behind_page = deadlines[-1] if len(deadlines) == _PAGE_KEYS else b""
-        return [(deadline, deadline[TIME_BYTES:]) for deadline in deadlines]
+        positions = self.database.deadlines.after(self.hand, _PAGE_KEYS)
+        self._behind_page = positions[-1] if len(positions) == _PAGE_KEYS else b""
+        return [(position, key_of(position)) for position in positions]

@@ -4,8 +4,8 @@ Both are MessagePack, by msgspec. A command keeps the arguments that the client 
 replies are the same bytes as at level 1, so that a reply that was stored then can still be read.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Annotated, Any, final
+from collections.abc import Iterator
+from typing import Annotated, Any, Final, final
 
 import msgspec
 
@@ -16,7 +16,6 @@ from quorate.protocol.replies import (
     OK,
     DoubleText,
     ErrorReply,
-    NullArray,
     Reply,
     Shape,
     Shaped,
@@ -196,38 +195,39 @@ class Failure(
     text: str
 
 
+@final
 class Answer(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2):
     """Any other reply."""
 
     value: Any
 
 
-_STATUS, _ERROR, _NULL_ARRAY, _DOUBLE_TEXT = 1, 2, 3, 4  # MessagePack extensions, as is `Shape`
-_PARTS = 8
+# MessagePack extensions, as is `Shape`
+STATUS_CODE: Final = 1
+ERROR_CODE: Final = 2
+NULL_ARRAY_CODE: Final = 3
+DOUBLE_TEXT_CODE: Final = 4
+PARTS_CODE: Final = 8
 """From level 7 on a long array is this extension, a list of encoded parts, so that it can be
 decoded with pause points."""
-_MOST_UNCUT_ITEMS = 128
-_FEW_ITEMS = 8
-_PACKED_OK = msgspec.msgpack.Ext(_STATUS, b"OK")
 _SHAPES = frozenset(Shape)
-_PLAIN = frozenset({bytes, int, float, type(None)})
 
 
 def _unpack(code: int, data: memoryview) -> Reply:
     if code in _SHAPES:
         return Shaped(Shape(code), _items_decoder.decode(data))
-    if code == _PARTS:
+    if code == PARTS_CODE:
         items: list[Reply] = []
         for part in _parts_decoder.decode(data):
             pause_point()
             items += _items_decoder.decode(part)
         return items
-    if code == _DOUBLE_TEXT:
+    if code == DOUBLE_TEXT_CODE:
         return DoubleText(bytes(data))
-    if code == _NULL_ARRAY:
+    if code == NULL_ARRAY_CODE:
         return NULL_ARRAY
     text = str(data, "utf-8")
-    if code == _STATUS:
+    if code == STATUS_CODE:
         return OK if text == OK.text else SimpleString(text)
     prefix, _, rest = text.partition(" ")
     return ErrorReply(prefix, rest)
@@ -241,73 +241,13 @@ _reply_decoder: msgspec.msgpack.Decoder[int | Failure | Answer | None] = msgspec
 )
 
 
-DROPPED_REPLY = _encoder.encode(Failure(4, ""))
+_DROPPED = 4
+DROPPED_REPLY = _encoder.encode(Failure(_DROPPED, ""))
 """Stands for a reply that is not kept. It is short: sessions may hold millions of them."""
 
 
 def encode_request(request: msgspec.Struct) -> bytes:
     return _encoder.encode(request)
-
-
-def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
-    """Encodes a reply to be stored in a session. It may pause.
-
-    Args:
-        reply: the reply to a command.
-        cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
-    """
-    if reply is OK:
-        return OK_REPLY
-    if isinstance(reply, int):
-        return _encoder.encode(reply)
-    if isinstance(reply, ErrorReply):
-        return _encoder.encode(Failure(3, str(reply)))
-    return _encoder.encode(Answer(_pack(reply, cuts_arrays=cuts_arrays)))
-
-
-def _pack(reply: Reply, *, cuts_arrays: bool) -> object:
-    if reply is OK:
-        return _PACKED_OK
-    match reply:
-        case bytes() | None | int() | float() | str():
-            return reply
-        case Shaped(shape, items):
-            packed = _pack_array(items, cuts_arrays=cuts_arrays)
-            return msgspec.msgpack.Ext(int(shape), _encoder.encode(packed))
-        case DoubleText(digits):
-            return msgspec.msgpack.Ext(_DOUBLE_TEXT, digits)
-        case SimpleString(text):
-            return msgspec.msgpack.Ext(_STATUS, text.encode())
-        case ErrorReply():
-            return msgspec.msgpack.Ext(_ERROR, str(reply).encode())
-        case NullArray():
-            return msgspec.msgpack.Ext(_NULL_ARRAY, b"")
-        case Mapping():
-            return {key: _pack(value, cuts_arrays=cuts_arrays) for key, value in reply.items()}
-        case _:
-            return _pack_array(reply, cuts_arrays=cuts_arrays)
-
-
-def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
-    if len(items) <= _MOST_UNCUT_ITEMS:
-        return _pack_items(items, cuts_arrays=cuts_arrays)
-    pause_point()
-    parts = (_pack_items(part, cuts_arrays=cuts_arrays) for part in in_parts(items))
-    if not cuts_arrays:
-        return [item for part in parts for item in part]
-    encoded = [*map(_encoder.encode, parts)]
-    pause_point()
-    whole = _encoder.encode(encoded)
-    pause_point()
-    return msgspec.msgpack.Ext(_PARTS, whole)
-
-
-def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object]:
-    if _PLAIN.issuperset(map(type, items)):
-        return items
-    if len(items) > _FEW_ITEMS:
-        pause_point()
-    return [_pack(each, cuts_arrays=cuts_arrays) for each in items]
 
 
 def is_failure(reply: bytes) -> bool:
@@ -325,19 +265,18 @@ def decode_reply(data: bytes) -> Reply:
         reply = _reply_decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise MalformedError(f"not a reply: {error}") from error
-    match reply:
-        case None:
-            return OK
-        case int():
-            return reply
-        case Failure(kind=4):
-            text = "the write was executed once, and its reply is no longer kept"
-            return ErrorReply("EXECUTED", text)
-        case Failure(text=text):
-            prefix, _, rest = text.partition(" ")
-            return ErrorReply(prefix, rest)
-        case Answer(value=value):
-            return value  # type: ignore[no-any-return]  # what `_pack` has made
+    if type(reply) is Answer:
+        return reply.value  # type: ignore[no-any-return]  # what `encode_reply` has packed
+    if reply is None:
+        return OK
+    if isinstance(reply, int):
+        return reply
+    if reply.kind == _DROPPED:
+        return ErrorReply(
+            "EXECUTED", "the write was executed once, and its reply is no longer kept"
+        )
+    prefix, _, rest = reply.text.partition(" ")
+    return ErrorReply(prefix, rest)
 
 
 MALFORMED_REPLY = msgspec.msgpack.encode(Failure(2, "ERR malformed command"))

@@ -12,7 +12,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import MarksPart
-from quorate.kv.data.packing import unpack
+from quorate.kv.data.packing import Packed, unpack, with_deadline
 from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
@@ -21,7 +21,7 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.data.values import Changes, Packed, String, encodable, with_deadline
+from quorate.kv.data.values import Changes, String, encodable
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
 from quorate.kv.long_strings import frozen

@@ -60,6 +60,18 @@ class Returns(Enum):
     """A write that may answer with entries of the streams in its keys."""
 
 
+def _call(run: Run, context: Context, values: list[Any], first: int) -> Reply:
+    """Passes the values from `first` on. Unpacking would copy them three times."""
+    count = len(values) - first
+    if count == 1:
+        return run(context, values[first])
+    if count == 2:
+        return run(context, values[first], values[first + 1])
+    if count == 3:
+        return run(context, values[first], values[first + 1], values[first + 2])
+    return run(context, *(values[first:] if first else values))
+
+
 class Definition:
     """What commands on the data and node commands have in common.
 
@@ -264,12 +276,12 @@ class Command(Definition):
         """
         if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
-            reply = self.run(context, *arguments[1:])
+            reply = _call(self.run, context, arguments, 1)
         else:
             values, context.options = self.syntax_at(context.level).parse(arguments)
             if len(arguments) > PART_ITEMS:
                 pause_point()
-            reply = self.run(context, *values)
+            reply = _call(self.run, context, values, 0)
         if context.marks_uses:
             for key_hash in self.used_hashes(context, arguments):
                 context.keyspace.marks.note_use(key_hash)

@@ -9,16 +9,20 @@ be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for eith
 """
 
 import re
+import sys
 from collections.abc import Iterator
-from typing import Final, NamedTuple, cast
+from typing import Final, cast
+
+from mypy_extensions import i64
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, parse_arguments
-from quorate.protocol.integers import MAX_INTEGER, matches_integer
+from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
+from quorate.protocol.integers import is_integer
 from quorate.slices import PART_ITEMS, pause_point
 
 _SAFE_DIGITS: Final = 18
 _ZERO: Final = 48
+_NINE: Final = 57
 
 Options = dict[str, bytes | int]
 """The options of a call, by their names in capitals; one without a value has the value 1."""
@@ -30,12 +34,26 @@ def parse_integer(argument: bytes) -> int:
     Raises:
         CommandError: the argument is not such an integer.
     """
-    length = len(argument)
-    if length <= _SAFE_DIGITS and argument.isdigit() and (length == 1 or argument[0] != _ZERO):
-        return int(argument)  # by far the most frequent
-    if matches_integer(argument) and -MAX_INTEGER - 1 <= (number := int(argument)) <= MAX_INTEGER:
+    number = _plain_number(argument)
+    if number >= 0:  # by far the most frequent
         return number
+    if is_integer(argument):
+        return int(argument)
     raise CommandError("value is not an integer or out of range")
+
+
+def _plain_number(argument: bytes) -> i64:
+    """Returns the value of a few digits without a leading zero; -1 for any other argument."""
+    length: i64 = len(argument)
+    if length == 0 or length > _SAFE_DIGITS or (length > 1 and argument[0] == _ZERO):
+        return -1
+    number: i64 = 0
+    for position in range(length):  # compiled, this is several times faster than `int`
+        digit: i64 = argument[position]
+        if digit < _ZERO or digit > _NINE:
+            return -1
+        number = 10 * number + digit - _ZERO
+    return number
 
 
 def _values(arguments: list[bytes], end: int) -> list[bytes | int]:
@@ -46,11 +64,14 @@ def _values(arguments: list[bytes], end: int) -> list[bytes | int]:
     return values
 
 
-class _Option(NamedTuple):
-    """An option: the group of those that exclude each other, and the name of its value."""
+class _Option:
+    """An option. Those of one `group` exclude each other."""
 
-    group: int
-    value: str
+    def __init__(self, option: Argument, group: int) -> None:
+        self.name = sys.intern(option.token)
+        self.group_bit = 1 << group
+        self.has_value = bool(option.name)
+        self.is_integer = option.name in INTEGERS | UNIX_TIMES
 
 
 class Syntax:
@@ -119,7 +140,7 @@ class Syntax:
             if argument.is_optional:
                 for option in argument.parts if argument.is_choice else (argument,):
                     if option.token:
-                        yield option.token.encode(), _Option(group, option.name)
+                        yield option.token.encode(), _Option(option, group)
 
     # ------------------------------------------------------------------ a call
 
@@ -142,7 +163,7 @@ class Syntax:
             raise self._wrong_number
         options: Options = {}
         if self._options and given > self._fixed:
-            options = self._parse_options(arguments[self._fixed :])
+            options = self._parse_options(arguments)
             given = self._fixed
         values = _values(arguments, given)
         for position in self._integers:
@@ -166,23 +187,28 @@ class Syntax:
 
     def _parse_options(self, arguments: list[bytes]) -> Options:
         options: Options = {}
-        chosen: dict[int, bytes] = {}
-        rest = iter(arguments)
-        for number, argument in enumerate(rest, 1):
-            if number % PART_ITEMS == 0:  # options may repeat
+        position, count, chosen_groups = self._fixed, 0, 0
+        while position < len(arguments):
+            count += 1
+            if count % PART_ITEMS == 0:  # options may repeat
                 pause_point()
-            token = argument.upper()
-            option = self._options.get(token)
-            if option is None:
-                raise CommandError(self._unknown_option.format(argument.decode(errors="replace")))
-            if chosen.setdefault(option.group, token) != token:
+            option = self._find_option(arguments[position])
+            if chosen_groups & option.group_bit and option.name not in options:
                 raise CommandError("syntax error")
-            if not option.value:
-                options[token.decode()] = 1
+            chosen_groups |= option.group_bit
+            position += 1
+            if not option.has_value:
+                options[option.name] = 1
                 continue
-            value = next(rest, None)
-            if value is None:
+            if position == len(arguments):
                 raise CommandError("syntax error")
-            is_integer = option.value in INTEGERS or option.value in UNIX_TIMES
-            options[token.decode()] = parse_integer(value) if is_integer else value
+            value = arguments[position]
+            options[option.name] = parse_integer(value) if option.is_integer else value
+            position += 1
         return options
+
+    def _find_option(self, argument: bytes) -> _Option:
+        option = self._options.get(argument) or self._options.get(argument.upper())
+        if option is None:
+            raise CommandError(self._unknown_option.format(argument.decode(errors="replace")))
+        return option

@@ -15,7 +15,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.kv.table.syntax import Options, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts, pause_point
@@ -25,6 +25,13 @@ STRINGS = Family("string", "Strings")
 EXPIRY_SYNTAX = (
     "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"
 )
+_EXPIRY_OPTIONS: Final = {
+    "EX": (1000, False),
+    "PX": (1, False),
+    "EXAT": (1000, True),
+    "PXAT": (1, True),
+}
+"""The unit of each option in milliseconds, and whether it takes a Unix time."""
 
 KEYS_PER_PART: Final = 64
 """Keys between two pause points. A key may be long, or hold a thousand members to be freed."""
@@ -39,7 +46,7 @@ DEADLINE_STEPS: Final = 25
 def string_in(context: Context, key: bytes) -> String | None:
     """Returns the string in a key, or None if it does not exist."""
     value = context.database.get(key)
-    if value is None or isinstance(value, (bytes, Growing)):  # quicker than with `String`
+    if value is None or type(value) is bytes or type(value) is Growing:  # quicker than `isinstance`
         return value
     raise wrong_type()
 
@@ -191,22 +198,23 @@ def set_(context: Context, key: bytes, value: bytes) -> Reply:
         raise context.keyspace.too_long()
     deadline_ms = deadline_of(context, options, "set")
     comparison = _comparison_of(context, key, options)
-    if "GET" in options:
+    answers_old = "GET" in options
+    if answers_old:
         previous = _string_to_answer(context, key)
     else:
         previous = string_in(context, key) if comparison else None
-    old = database.get(key)
-    may_set = ("XX" if old is None else "NX") not in options
+    exists = database.kept(key) is not None
     if comparison:
         may_set = is_met(context, comparison, cast("bytes", options[comparison]), previous)
+    else:
+        may_set = ("NX" if exists else "XX") not in options
     if may_set:
-        if "KEEPTTL" in options and old is not None:
+        keeps_deadline = "KEEPTTL" in options
+        if keeps_deadline and exists:
             deadline_ms = database.deadline(key)
-        _set(context, key, value, deadline_ms, is_deadline_kept="KEEPTTL" in options)
-    elif "GET" not in options:
-        return None
-    if "GET" not in options:
-        return OK
+        _set(context, key, value, deadline_ms, is_deadline_kept=keeps_deadline)
+    if not answers_old:
+        return OK if may_set else None
     return None if previous is None else frozen(previous)
 
 
@@ -216,8 +224,8 @@ def _comparison_of(context: Context, key: bytes, options: Options) -> str:
     A comparison needs the right to read. `_key_of_set` cannot ask for it on behalf of the options
     of level 7, because at earlier levels they have to stay syntax errors for every user.
     """
-    for comparison in COMPARISONS:
-        if comparison in options:
+    for comparison in options:
+        if comparison in COMPARISONS:
             if comparison != "IFEQ" and context.check_permission is not None:
                 with_get = [b"SET", key, b"", b"GET"]
                 context.check_permission(STRINGS.commands[b"SET"], with_get, context.level)
@@ -231,20 +239,14 @@ def deadline_of(context: Context, options: Options, command: str) -> int | None:
     Raises:
         CommandError: the time is not positive, or too far away.
     """
-    for name, unit_ms, is_date in (
-        ("EX", 1000, False),
-        ("PX", 1, False),
-        ("EXAT", 1000, True),
-        ("PXAT", 1, True),
-    ):
-        if name in options:
-            start_ms = 0 if is_date else context.time_ms
-            time = options[name]
+    for name, time in options.items():
+        if name in _EXPIRY_OPTIONS:
             assert isinstance(time, int)
-            if not 0 < time <= (MAX_INTEGER - start_ms) // unit_ms:
+            unit_ms, is_date = _EXPIRY_OPTIONS[name]
+            time_ms = time * unit_ms + (0 if is_date else context.time_ms)
+            if time <= 0 or not fits_64_bits(time_ms):
                 raise CommandError(f"invalid expire time in '{command}' command")
-            time_ms = time * unit_ms
-            return context.keyspace.clock.time_of(time_ms) if is_date else start_ms + time_ms
+            return context.keyspace.clock.time_of(time_ms) if is_date else time_ms
     return None
 
 

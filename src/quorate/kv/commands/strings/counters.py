@@ -17,7 +17,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
@@ -29,14 +29,16 @@ _FLOAT_STEPS: Final = 300
 
 def _beginning(string: String, longest: int) -> bytes:
     """Returns a number's text. Of a longer string, only enough is copied to refuse it."""
-    return bytes(string if len(string) <= longest else string[: longest + 1])
+    if type(string) is bytes and len(string) <= longest:
+        return string
+    return bytes(string[: longest + 1])
 
 
 def _add(context: Context, key: bytes, increment: int) -> int:
     database = context.database
     old = string_in(context, key)
     total = (0 if old is None else parse_integer(_beginning(old, _LONGEST_INTEGER))) + increment
-    if not -MAX_INTEGER - 1 <= total <= MAX_INTEGER:
+    if not fits_64_bits(total):
         raise CommandError("increment or decrement would overflow")
     if old is None:
         check_room(context, key, _LONGEST_INTEGER)

@@ -1,6 +1,6 @@
 """Distinct strings in ascending order, as a list of short lists: the order of a sorted set.
 
-Unlike a `SortedList`, it is filled, copied and cut with pause points, and in linear time.
+It is filled, copied and cut with pause points, and in linear time. `Deadlines` uses it too.
 """
 
 from bisect import bisect_left, insort

@@ -1,0 +1,108 @@
+"""Encodes the reply to a write, as sessions store it. `entries` has the format, and decodes it."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final, cast
+
+import msgspec
+from msgspec.msgpack import Ext
+
+from quorate.kv.formats.entries import (
+    DOUBLE_TEXT_CODE,
+    ERROR_CODE,
+    NULL_ARRAY_CODE,
+    OK_REPLY,
+    PARTS_CODE,
+    STATUS_CODE,
+    Answer,
+    Failure,
+)
+from quorate.protocol.replies import (
+    OK,
+    DoubleText,
+    ErrorReply,
+    NullArray,
+    Reply,
+    Shaped,
+    SimpleString,
+)
+from quorate.slices import in_parts, pause_point
+
+_MOST_UNCUT_ITEMS: Final = 128
+_FEW_ITEMS: Final = 8
+_PACKED_OK: Final = Ext(STATUS_CODE, b"OK")
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
+    """Encodes a reply to be stored in a session. It may pause.
+
+    Args:
+        reply: the reply to a command.
+        cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
+    """
+    if reply is OK:
+        return OK_REPLY
+    if _is_integer(reply):
+        return _encode(reply)
+    if type(reply) is ErrorReply:
+        return _encode(Failure(3, str(reply)))
+    return _encode(Answer(_pack(reply, cuts_arrays=cuts_arrays)))
+
+
+def _is_integer(reply: object) -> bool:
+    """Hides the result from mypyc, which would turn a bool into an int after `isinstance`."""
+    return isinstance(reply, int)
+
+
+def _is_plain(reply: object) -> bool:
+    return isinstance(reply, (bytes, int, float)) or reply is None
+
+
+def _pack(reply: Reply, *, cuts_arrays: bool) -> object:
+    if _is_plain(reply) or isinstance(reply, str):
+        return reply
+    if isinstance(reply, list):
+        return _pack_array(reply, cuts_arrays=cuts_arrays)
+    if reply is OK:
+        return _PACKED_OK
+    if isinstance(reply, Shaped):
+        return Ext(int(reply.shape), _encode(_pack_array(reply.items, cuts_arrays=cuts_arrays)))
+    if isinstance(reply, (NullArray, SimpleString, DoubleText, ErrorReply)):
+        return _extension_of(reply)
+    if isinstance(reply, Mapping):
+        return {key: _pack(value, cuts_arrays=cuts_arrays) for key, value in reply.items()}
+    return _pack_array(cast("Sequence[Reply]", reply), cuts_arrays=cuts_arrays)
+
+
+def _extension_of(reply: NullArray | SimpleString | DoubleText | ErrorReply) -> Ext:
+    if isinstance(reply, NullArray):
+        return Ext(NULL_ARRAY_CODE, b"")
+    if isinstance(reply, SimpleString):
+        return Ext(STATUS_CODE, reply.text.encode())
+    if isinstance(reply, DoubleText):
+        return Ext(DOUBLE_TEXT_CODE, reply.text)
+    return Ext(ERROR_CODE, str(reply).encode())
+
+
+def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
+    if len(items) <= _MOST_UNCUT_ITEMS:
+        return _pack_items(items, cuts_arrays=cuts_arrays)
+    pause_point()
+    if not cuts_arrays:
+        packed: list[object] = []
+        for part in in_parts(items):
+            packed += _pack_items(part, cuts_arrays=False)
+        return packed
+    encoded = [_encode(_pack_items(part, cuts_arrays=True)) for part in in_parts(items)]
+    pause_point()
+    whole = _encode(encoded)
+    pause_point()
+    return Ext(PARTS_CODE, whole)
+
+
+def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object]:
+    if all(_is_plain(each) for each in items):
+        return items
+    if len(items) > _FEW_ITEMS:
+        pause_point()
+    return [_pack(each, cuts_arrays=cuts_arrays) for each in items]
