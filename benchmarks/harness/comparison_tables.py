@@ -3,11 +3,29 @@
 from collections.abc import Callable, Iterable, Sequence
 from statistics import median
 
+from benchmarks.harness.ratios import format_ratio
 from benchmarks.harness.systems.load import Sample, percentiles_ms
+from benchmarks.harness.systems.other_systems import ReplicatedRedis
+from benchmarks.harness.systems.program_loads import TITLES
 from benchmarks.harness.systems.quorate import Quorate
 
 Results = dict[str, dict[str, list[Sample]]]
 """The samples by load and by system, one for each round. A system may lack a load."""
+
+
+def program_table(results: Results) -> str:
+    rows = []
+    for load, samples in results.items():
+        both = (samples[Quorate.name], samples[ReplicatedRedis.name])
+        ratio = format_ratio(*([sample.rate for sample in each] for each in both))
+        cpu = " / ".join(f"{_mean_server_cpu_us(each):,.0f}" for each in both)
+        rows.append([TITLES[load], *map(_rate, both), ratio, cpu])
+    title = (
+        "Operations per second from 50 connections (median), their ratio with its 95 % interval, "
+        "and the processor time of three servers for an operation"
+    )
+    columns = ["load", Quorate.name, ReplicatedRedis.name, "ratio", "µs, Quorate / Redis"]
+    return _table(title, columns, rows)
 
 
 def load_tables(results: Results, systems: Sequence[str]) -> list[str]:
@@ -59,6 +77,11 @@ def _rate(samples: list[Sample]) -> str:
 
 def _latency(samples: list[Sample]) -> str:
     return " / ".join(f"{latency:.1f}" for latency in percentiles_ms(samples))
+
+
+def _mean_server_cpu_us(samples: list[Sample]) -> float:
+    """A median would leave out the turns with a snapshot."""
+    return sum(s.server_cpu_s for s in samples) / sum(s.operations for s in samples) * 1e6
 
 
 def _cpu(samples: list[Sample]) -> str:

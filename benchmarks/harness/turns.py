@@ -2,7 +2,6 @@
 
 import contextlib
 import itertools
-import math
 import random
 import statistics
 import sys
@@ -11,12 +10,19 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.harness.comparison_tables import Results
-from benchmarks.harness.systems.load import Load, fill, run_load
-from benchmarks.harness.systems.other_systems import Etcd, PySyncObj, Redis, ZooKeeper
+from benchmarks.harness.ratios import mean_ratio
+from benchmarks.harness.systems.load import Load, Sample, fill, run_load
+from benchmarks.harness.systems.other_systems import (
+    Etcd,
+    PySyncObj,
+    Redis,
+    ReplicatedRedis,
+    ZooKeeper,
+)
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import NotInstalledError, System
 
-SYSTEMS: tuple[type[System], ...] = (Quorate, Etcd, ZooKeeper, PySyncObj, Redis)
+SYSTEMS: tuple[type[System], ...] = (Quorate, ReplicatedRedis, Etcd, ZooKeeper, PySyncObj, Redis)
 LOADS = {
     "SET, 1 connection": Load("SET", 1),
     "SET, 50 connections": Load("SET", 50),
@@ -34,8 +40,6 @@ IDLE_CORES = 0.2
 IDLE_S = 0.02
 IDLE_TIMEOUT_S = 2.0
 OUTPUT = Path("build")
-T_QUANTILES = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23)
-"""The 97.5 % quantiles of Student's t distribution with 1, 2, ... degrees of freedom."""
 
 
 def supports(system: type[System], load: Load) -> bool:
@@ -63,9 +67,13 @@ def installed(names: Sequence[str]) -> dict[type[System], str]:
     return found
 
 
+def directory_of(kind: type[System]) -> Path:
+    return OUTPUT / "run" / kind.name.replace(" ", "-")
+
+
 @contextlib.contextmanager
 def started(kind: type[System]) -> Iterator[System]:
-    with kind(OUTPUT / "run" / kind.name.replace(" ", "-")) as system:
+    with kind(directory_of(kind)) as system:
         fill(system)
         yield system
 
@@ -123,24 +131,22 @@ def report(progress: str) -> None:
     print(progress, file=sys.stderr, flush=True)
 
 
-def mean_ratio(ratios: Sequence[float]) -> tuple[float, float, float]:
-    """Returns the geometric mean of at least two ratios, and its 95 % confidence interval."""
-    logarithms = [math.log(ratio) for ratio in ratios]
-    mean = statistics.fmean(logarithms)
-    # With more rounds than the table has, the interval is slightly too wide.
-    quantile = T_QUANTILES[min(len(ratios) - 1, len(T_QUANTILES)) - 1]
-    margin = quantile * statistics.stdev(logarithms) / math.sqrt(len(ratios))
-    return math.exp(mean), math.exp(mean - margin), math.exp(mean + margin)
+def measure_pair(
+    systems: Sequence[System], load: Load, *, rounds: int, seconds: float
+) -> list[list[Sample]]:
+    """Returns the samples of two systems, which alternate in going first."""
+    samples: dict[System, list[Sample]] = {system: [] for system in systems}
+    for number in range(rounds):
+        for system in systems[:: -1 if number % 2 else 1]:
+            system.find_leader()
+            wait_until_idle(systems)
+            samples[system].append(run_load(system, load, seconds=seconds))
+    return list(samples.values())
 
 
 def compare(systems: list[System], load: Load, *, rounds: int, seconds: float) -> str:
     """Returns both median rates, and the mean of their ratios."""
-    rates: dict[System, list[float]] = {system: [] for system in systems}
-    for number in range(rounds):
-        for system in systems[:: -1 if number % 2 else 1]:
-            wait_until_idle(systems)
-            rates[system].append(run_load(system, load, seconds=seconds).rate)
-    ratio, _, _ = mean_ratio([ours / theirs for ours, theirs in zip(*rates.values(), strict=True)])
-    return " | ".join(
-        [*(f"{statistics.median(each):,.0f}" for each in rates.values()), f"{ratio:.2f}"]
-    )
+    pair = measure_pair(systems, load, rounds=rounds, seconds=seconds)
+    rates = [[sample.rate for sample in samples] for samples in pair]
+    ratio, _, _ = mean_ratio([ours / theirs for ours, theirs in zip(*rates, strict=True)])
+    return " | ".join([*(f"{statistics.median(each):,.0f}" for each in rates), f"{ratio:.2f}"])

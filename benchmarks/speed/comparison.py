@@ -5,47 +5,60 @@
 
 Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...]`. The speed of a machine changes
 over time, so the systems take short turns under each load, in several rounds, and only figures of
-the same round are compared.
+the same round are compared. A turn begins when all systems are idle. There are two groups of loads:
 
-Without `--against`, each system runs as a cluster of three nodes. Redis runs as a single server, as
-an upper bound. The systems are warmed up once and keep running; a turn begins when all are idle.
+`--load programs`: what programs send, beside Redis with two replicas and `WAITAOF 1 1 0` behind
+each write. Each load has new servers, and all its 10,000 keys are written before the first round.
+
+`--load basic`: small commands, beside three nodes of etcd, ZooKeeper and PySyncObj, and beside a
+single Redis as an upper bound. The systems are warmed up once and keep running. At the end their
+leaders are killed.
+
 The results go to `build/comparison.md` and `build/comparison.json`.
 
-With `--against`, this checkout as it is takes turns with a commit, which runs interpreted, or with
-another checkout as it is, compiled or not. Each round has new clusters, so that the rounds are
+With `--against`, this checkout as it is takes turns with another checkout as it is, or with a
+commit, which is compiled if this checkout is. Each round has new clusters, so that the rounds are
 independent. It needs none of the other systems.
 """
 
 import argparse
 import contextlib
+import itertools
 import json
 import os
 import platform
-import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
-from benchmarks.harness.comparison_tables import load_tables, outage_table
-from benchmarks.harness.systems.load import Load, fill, run_load
-from benchmarks.harness.systems.other_systems import Etcd, ZooKeeper
+from benchmarks.harness.comparison_tables import load_tables, outage_table, program_table
+from benchmarks.harness.ratios import mean_ratio
+from benchmarks.harness.systems.load import Load, Sample, run_load
+from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, ZooKeeper
 from benchmarks.harness.systems.outage import measure_outage_s
+from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, prepare
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import System
 from benchmarks.harness.turns import (
     LOADS,
     OUTPUT,
     SYSTEMS,
+    directory_of,
     installed,
-    mean_ratio,
     measure,
+    measure_pair,
     report,
     started,
     wait_until_idle,
     warm_up,
 )
+from benchmarks.harness.versions import program_of
 
+GROUPS = {"programs": PROGRAM_LOADS, "basic": LOADS}
+ALL_LOADS = PROGRAM_LOADS | LOADS
+PAIR = (Quorate, ReplicatedRedis)
 KILLED_SYSTEMS = (Quorate, Etcd, ZooKeeper)
 PAUSE_BEFORE_KILL_S = 1.0
 
@@ -53,10 +66,23 @@ PAUSE_BEFORE_KILL_S = 1.0
 # ------------------------------------------------------------------ with other systems
 
 
+def measure_program_load(name: str, rounds: int, seconds: float) -> dict[str, list[Sample]]:
+    load = PROGRAM_LOADS[name]
+    with contextlib.ExitStack() as stack:
+        systems = [stack.enter_context(kind(directory_of(kind))) for kind in PAIR]
+        for system in systems:
+            prepare(system, load)
+        pair = measure_pair(systems, load, rounds=rounds, seconds=seconds)
+    results = {system.name: samples for system, samples in zip(systems, pair, strict=True)}
+    for system, samples in results.items():
+        report(f"{name}: {system}: {', '.join(f'{sample.rate:,.0f}' for sample in samples)}/s")
+    return results
+
+
 def measure_outages(running: Sequence[System], kills: int) -> dict[str, list[float]]:
     """Returns the seconds without service after each kill, by system."""
     outages = {system: [] for system in running if isinstance(system, KILLED_SYSTEMS)}
-    for number in range(1, kills + 1):
+    for number in range(1, kills + 1) if outages else ():
         time.sleep(PAUSE_BEFORE_KILL_S)
         for system, times in outages.items():
             # A node that answers these has caught up after its restart.
@@ -83,63 +109,31 @@ def hardware() -> str:
 # ------------------------------------------------------------------ with another version
 
 
-@contextlib.contextmanager
-def checkout_of(version: str) -> Iterator[Path]:
-    """Yields the directory of a checkout, which is temporary if the version is a commit."""
-    if (Path(version) / "src/quorate").is_dir():
-        yield Path(version).absolute()
-    else:
-        with work_tree(version) as directory:
-            yield directory
-
-
-@contextlib.contextmanager
-def work_tree(commit: str) -> Iterator[Path]:
-    """Checks a commit out below `build/`, and removes it at the end."""
-    found = subprocess.run(
-        ["git", "rev-parse", "--verify", "--quiet", f"{commit}^{{commit}}"],
-        capture_output=True,
-        check=False,
-        text=True,
-    )
-    if found.returncode != 0:
-        sys.exit(f"{commit} is neither a commit nor the directory of a checkout")
-    directory = (OUTPUT / "commits" / f"{found.stdout[:12]}-{os.getpid()}").absolute()
-    add = ["git", "worktree", "add", "--quiet", "--detach", str(directory), found.stdout.strip()]
-    subprocess.run(add, check=True)
-    try:
-        yield directory
-    finally:
-        subprocess.run(["git", "worktree", "remove", "--force", directory], check=True)
-
-
-def compare_versions(
-    version: str, loads: Sequence[str], *, rounds: int, seconds: float
-) -> dict[str, list[float]]:
-    """Returns this checkout's rate divided by the other version's, for each load and round."""
+def compare_versions(version: str, loads: Sequence[str], *, rounds: int, seconds: float) -> None:
+    this = Quorate(OUTPUT / "run/this")
+    other = Quorate(OUTPUT / "run/other", program=program_of(version))
+    print(f"this checkout: {this.version()}\n{version}: {other.version()}", flush=True)
+    # The basic loads share their data. Each of the others would burden the next.
+    groups = [[name] for name in loads if name in PROGRAM_LOADS]
+    groups += filter(None, [[name for name in loads if name in LOADS]])
     ratios: dict[str, list[float]] = {name: [] for name in loads}
-    with checkout_of(version) as sources:
-        # `-P` keeps the current directory out of the import path.
-        python = ("env", f"PYTHONPATH={sources / 'src'}", sys.executable, "-P")
-        program = (*python, "-m", "quorate.cli")
-        this = Quorate(OUTPUT / "run/this")
-        other = Quorate(OUTPUT / "run/other", program=program)
-        print(f"this checkout: {this.version()}\n{version}: {other.version()}", flush=True)
-        for number in range(rounds):
-            with this, other:
-                fill(this)
-                fill(other)
-                for name in loads:
-                    rates = {}
-                    for system in (this, other) if number % 2 else (other, this):
-                        wait_until_idle([this, other])
-                        rates[system] = run_load(system, LOADS[name], seconds=seconds).rate
-                    ratios[name].append(rates[this] / rates[other])
-                    report(
-                        f"round {number + 1}: {name}: {rates[this]:,.0f}/s, "
-                        f"{version}: {rates[other]:,.0f}/s"
-                    )
-    return ratios
+    for number, group in itertools.product(range(rounds), groups):
+        systems = (this, other) if number % 2 else (other, this)
+        with this, other:
+            for system in systems:
+                prepare(system, PROGRAM_LOADS.get(group[0], PROGRAM_LOADS["set"]))
+            for name in group:
+                pair = measure_pair(systems, ALL_LOADS[name], rounds=1, seconds=seconds)
+                rates = {system: taken.rate for system, (taken,) in zip(systems, pair, strict=True)}
+                ratios[name].append(rates[this] / rates[other])
+                report(
+                    f"round {number + 1}: {name}: {rates[this]:,.0f}/s, "
+                    f"{version}: {rates[other]:,.0f}/s"
+                )
+    print(f"\nrate of this checkout / rate of {version}, with its 95 % interval")
+    for name, taken in ratios.items():
+        mean, low, high = mean_ratio(taken)
+        print(f"{name:<38}{mean:6.3f}  ({low:.3f} - {high:.3f})")
 
 
 # ------------------------------------------------------------------ the command
@@ -162,62 +156,67 @@ def main() -> None:
     parser.add_argument(
         "--load",
         nargs="+",
-        default=list(LOADS),
-        choices=LOADS,
+        default=list(GROUPS),
+        choices=[*GROUPS, *ALL_LOADS],
         metavar="LOAD",
-        help=f"measure only these loads, of {', '.join(map(repr, LOADS))}",
+        help=f"measure only these loads, of {', '.join(map(repr, [*GROUPS, *ALL_LOADS]))}",
     )
     arguments = parser.parse_args()
-    if arguments.rounds < 1:
-        parser.error("--rounds has to be at least 1")
-    if arguments.against is None:
-        compare_systems(arguments)
-        return
-    if arguments.only:
-        parser.error("--only chooses systems, and --against compares none")
-    if arguments.rounds < 2:
-        parser.error("--against needs at least two rounds for an interval")
-    ratios = compare_versions(
-        arguments.against, arguments.load, rounds=arguments.rounds, seconds=arguments.seconds
-    )
-    print(f"\nrate of this checkout / rate of {arguments.against}, with its 95 % interval")
-    for name, taken in ratios.items():
-        mean, low, high = mean_ratio(taken)
-        print(f"{name:<38}{mean:6.3f}  ({low:.3f} - {high:.3f})")
-
-
-def compare_systems(arguments: argparse.Namespace) -> None:
-    versions = installed(arguments.only)
-    if not versions:
-        sys.exit("none of the systems is installed")
-    named = {kind.name: version for kind, version in versions.items()}
     rounds, seconds = arguments.rounds, arguments.seconds
+    if rounds < 2:
+        parser.error("an interval needs at least two --rounds")
+    loads = list({name: None for word in arguments.load for name in GROUPS.get(word, [word])})
+    if arguments.against is None:
+        compare_systems(arguments.only, loads, rounds, seconds, arguments.kills)
+    elif arguments.only:
+        parser.error("--only chooses systems, and --against compares none")
+    else:
+        compare_versions(arguments.against, loads, rounds=rounds, seconds=seconds)
+
+
+def compare_systems(
+    only: Sequence[str], loads: Sequence[str], rounds: int, seconds: float, kills: int
+) -> None:
+    versions = installed(only)
+    programs = [name for name in loads if name in PROGRAM_LOADS and versions.keys() >= set(PAIR)]
+    basic = [name for name in loads if name in LOADS]
+    kinds = [kind for kind in versions if basic and kind is not ReplicatedRedis]
+    used = {*kinds, *(PAIR if programs else ())}
+    if not used:
+        sys.exit("none of these loads is for the systems that are chosen and installed")
+    named = {kind.name: version for kind, version in versions.items() if kind in used}
     parts = [
         f"{hardware()}; {rounds} rounds with turns of {seconds:g} s.",
         "\n".join(f"- {name}: {version}" for name, version in named.items()),
     ]
+    results = {name: measure_program_load(name, rounds, seconds) for name in programs}
+    content = {"hardware": hardware(), "versions": named, "samples": results}
+    if programs:
+        parts.append(program_table(results))
+        save(parts, content)
     with contextlib.ExitStack() as stack:
-        running = [stack.enter_context(started(kind)) for kind in versions if not kind.polls]
+        running = [stack.enter_context(started(kind)) for kind in kinds if not kind.polls]
         for system in running:
-            warm_up(system, arguments.load, seconds)
-        polling = [kind for kind in versions if kind.polls]
-        results = measure(running, polling, arguments.load, rounds=rounds, seconds=seconds)
-        parts += load_tables(results, list(named))
-        samples = {
-            name: {system: [s._asdict() for s in taken] for system, taken in by_system.items()}
-            for name, by_system in results.items()
-        }
-        content = {"hardware": hardware(), "versions": named, "samples": samples}
-        save(parts, content)  # in case a system does not recover from a kill
-        if outages := measure_outages(running, arguments.kills):
+            warm_up(system, basic, seconds)
+        if kinds:
+            polling = [kind for kind in kinds if kind.polls]
+            measured = measure(running, polling, basic, rounds=rounds, seconds=seconds)
+            parts += load_tables(measured, [kind.name for kind in kinds])
+            results.update(measured)
+            save(parts, content)  # in case a system does not recover from a kill
+        if outages := measure_outages(running, kills):
             parts.append(outage_table(outages))
             save(parts, content | {"outages_s": outages})
     print("\n\n".join(parts))
 
 
-def save(parts: Sequence[str], content: dict[str, object]) -> None:
+def save(parts: Sequence[str], content: dict[str, Any]) -> None:
+    samples = {
+        name: {system: [s._asdict() for s in taken] for system, taken in by_system.items()}
+        for name, by_system in content["samples"].items()
+    }
     (OUTPUT / "comparison.md").write_text("\n\n".join(parts) + "\n")
-    (OUTPUT / "comparison.json").write_text(json.dumps(content))
+    (OUTPUT / "comparison.json").write_text(json.dumps(content | {"samples": samples}))
 
 
 if __name__ == "__main__":

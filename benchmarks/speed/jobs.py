@@ -15,8 +15,6 @@ run for `--late-s`. A job that the program still keeps then is late, not lost; R
 import argparse
 import contextlib
 import shutil
-import subprocess
-import sys
 import time
 from collections import Counter
 from pathlib import Path
@@ -24,8 +22,14 @@ from pathlib import Path
 from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import Ledger, now_s
 from benchmarks.harness.jobs.programs import Program, Supervisor
-from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers, wait_for
-from tests.support.networks import Network, why_impossible
+from benchmarks.harness.jobs.runs import (
+    exit_if_impossible,
+    finish,
+    run_without_faults,
+    wait_for_event,
+)
+from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
+from tests.support.networks import Network
 
 ROWS: dict[str, tuple[Program, type[Servers]]] = {
     "celery-redis": (programs.celery("Sentinel"), RedisServers),
@@ -48,7 +52,6 @@ FAULTS = 4
 WARM_UP_JOBS = 50
 WARM_UP_S = 2.0
 RATE_SHARE = 10
-PRODUCER_TIMEOUT_S = 600.0
 
 
 def inject_faults(servers: Servers) -> None:
@@ -64,27 +67,6 @@ def inject_faults(servers: Servers) -> None:
         time.sleep(max(0.0, start_s + number * (FAULT_S + CALM_S) - now_s()))
         with fault(choose()):
             time.sleep(FAULT_S)
-
-
-def finish(process: subprocess.Popen[bytes]) -> None:
-    if process.wait(PRODUCER_TIMEOUT_S) != 0:
-        raise subprocess.CalledProcessError(process.returncode, process.args)
-
-
-def wait_for_event(ledger: Ledger, event: str, jobs: range, count: int) -> None:
-    """Waits until `count` of the jobs have had the event. Times out only if nothing progresses."""
-
-    def count_now() -> int:
-        ledger.read()
-        return ledger.count(event, jobs)
-
-    while (before := count_now()) < count:
-        wait_for(lambda before=before: count_now() > before, f"the next line `{event}`")
-
-
-def run_without_faults(supervisor: Supervisor, ledger: Ledger, jobs: range, seconds: float) -> None:
-    finish(supervisor.produce(jobs, seconds))
-    wait_for_event(ledger, "ran", jobs, len(jobs))
 
 
 def wait_for_late_jobs(ledger: Ledger, jobs: range, late_s: float) -> None:
@@ -107,7 +89,7 @@ def measure(row: str, count: int, late_s: float, directory: Path) -> str:
         servers = system(network)
         servers.start()
         ledger = Ledger(directory / "ledger")
-        with Supervisor(program, servers, ledger) as supervisor:
+        with Supervisor(program, servers, ledger, traces_losses=True) as supervisor:
             run_without_faults(supervisor, ledger, warm_up, WARM_UP_S)
             run_without_faults(supervisor, ledger, timed, 0)
             producer = supervisor.produce(jobs, LEAD_S + FAULTS * (FAULT_S + CALM_S))
@@ -143,10 +125,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if unknown := set(arguments.rows) - set(ROWS):
         parser.error(f"no row is named {min(unknown)}; choose from {', '.join(ROWS)}")
-    if not programs.INSTALLED.exists():
-        sys.exit("the programs are not installed: run `make bench-jobs`")
-    if reason := why_impossible():
-        sys.exit(reason)
+    exit_if_impossible()
     print(f"{arguments.jobs:,} jobs; waiting {arguments.late_s:g} s for late ones\n\n{HEADER}")
     for row in arguments.rows or ROWS:
         directory = arguments.directory.absolute() / row

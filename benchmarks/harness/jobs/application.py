@@ -19,6 +19,7 @@ from redis.connection import AbstractConnection
 
 SERVERS = os.environ["JOBS_SERVERS"].split(",")
 USES_SENTINEL = os.environ["JOBS_CLIENT"] == "Sentinel"
+TRACES_LOSSES = bool(os.environ["JOBS_TRACE_LOSSES"])
 SENDERS = 4
 RETRY_S = 0.1
 SOCKET_TIMEOUT_S = 5

@@ -89,5 +89,6 @@ def _inspect() -> None:
 
 
 if __name__ == "__main__":
-    redis.Redis.lpush = _push_and_mark
+    if application.TRACES_LOSSES:
+        redis.Redis.lpush = _push_and_mark
     application.main(_connect, _inspect)

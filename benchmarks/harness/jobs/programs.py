@@ -62,11 +62,19 @@ def bullmq() -> Program:
 class Supervisor:
     """Runs a program's processes. While its context is open, it restarts workers that quit.
 
+    Args:
+        program: the program.
+        servers: the system that it uses.
+        ledger: for the events of the jobs.
+        traces_losses: whether Celery's producer sends more commands, to show where a job is lost.
+
     Attributes:
         restarts: how many workers it has restarted.
     """
 
-    def __init__(self, program: Program, servers: Servers, ledger: Ledger) -> None:
+    def __init__(
+        self, program: Program, servers: Servers, ledger: Ledger, *, traces_losses: bool
+    ) -> None:
         self.restarts = 0
         self._program = program
         self._host = servers.application_host
@@ -75,6 +83,7 @@ class Supervisor:
             "NODE_PATH": str(INSTALLED / "node_modules"),
             "JOBS_SERVERS": ",".join(servers.sentinels),
             "JOBS_CLIENT": program.client,
+            "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
             PATH_VARIABLE: str(ledger.path),
         }
         self._stopping = threading.Event()

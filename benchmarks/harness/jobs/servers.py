@@ -13,7 +13,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from benchmarks.harness.systems.system import START_TIMEOUT_S, find_program
+from benchmarks.harness.systems.other_systems import redis_program
+from benchmarks.harness.systems.system import START_TIMEOUT_S, process_cpu_s
 from tests.support.networks import CLIENT_PORT, Host, Network
 
 T = TypeVar("T")
@@ -35,10 +36,6 @@ sentinel failover-timeout mymaster 3000
 """About as quick as an election of Quorate; the defaults are 30 s and 3 minutes."""
 _POLL_S = 0.1
 _SAMPLE_S = 0.3
-
-
-def redis_program(name: str) -> str:
-    return find_program([f"build/redis/bin/{name}", name], "apt-get install redis-server")
 
 
 def wait_for(find: Callable[[], T | None], what: str) -> T:
@@ -65,6 +62,11 @@ class Servers(ABC):
     @property
     def sentinels(self) -> list[str]:
         return [f"{host.address}:{self.sentinel_port}" for host in self.hosts]
+
+    @property
+    def cpu_s(self) -> float:
+        """The processor time of all servers so far."""
+        return sum(process_cpu_s(each.pid) for host in self._processes.values() for each in host)
 
     @abstractmethod
     def start(self) -> None:

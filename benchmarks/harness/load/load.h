@@ -6,11 +6,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { KEY_BYTES = 16, MAX_PIPELINE = 1024, MAX_VALUE_BYTES = 1024 * 1024 };
+enum { KEY_BYTES = 16, MAX_PIPELINE = 1024, MAX_VALUE_BYTES = 1024 * 1024, MAX_ARGUMENTS = 2 };
 
-// FILL writes the keys in order, and creates them. The others choose keys at random.
+// FILL creates its keys. resp.c has the commands of each operation.
 typedef enum {
-    FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE, EVALSHA,
+    FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE,
+    UPDATE_USER, TOKEN_BUCKET, JOB_SCRIPT, LIST_QUEUE, STREAM_QUEUE,
     OPERATION_COUNT
 } Operation;
 
@@ -19,8 +20,11 @@ typedef struct {
     size_t pipeline;
     char *value;
     size_t value_bytes;
-    const char *sha;      // of the script for EVALSHA
-    const char *password; // of the default user, for RESP; or NULL
+    // Only for RESP:
+    const char *arguments[MAX_ARGUMENTS];
+    size_t argument_count;
+    const char *password; // of the default user, or NULL
+    bool sends_waitaof;
 } Load;
 
 extern Load load;
@@ -35,7 +39,9 @@ typedef struct {
 
 typedef struct {
     Buffer input, output;
-    void *state; // the protocol's own, zeroed at first
+    size_t number;
+    bool is_worker; // it takes the jobs of a queue
+    void *state;    // the protocol's own, zeroed at first
 } Channel;
 
 typedef struct {

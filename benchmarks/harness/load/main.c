@@ -2,12 +2,19 @@
 //
 //     load --protocol resp|etcd|zookeeper --server IP:PORT [--server ...]
 //          [--operation SET] [--connections 1] [--pipeline 1] [--keys 1] [--value-bytes 64]
-//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--ca FILE] [--sha SHA1]
+//          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--in-order]
+//          [--ca FILE] [--argument TEXT ...] [--waitaof]
 //
-// With --ca it uses TLS. With the variable LOAD_PASSWORD, RESP connections log in.
+// Keys are chosen at random, unless --in-order is given. With --ca it uses TLS. With the variable
+// LOAD_PASSWORD, RESP connections log in. With --waitaof they send `WAITAOF 1 1 0` behind each write.
 //
 // Each connection sends a pipeline, waits for all its replies, and repeats this until the seconds
-// or the operations are used up. The result is a line of JSON. After an error there is no result.
+// or the operations are used up. The result is JSON, and its first line is printed when the
+// measurement begins. After an error the result is incomplete.
+//
+// For a queue, each connection has a second one, a worker. An operation is one job: the worker asks
+// for a job, and the connection adds one. The next job follows when both are finished, so no backlog
+// grows, and only jobs that went all the way are counted.
 //
 // It is in C because it shares the processors with the servers that it measures.
 
@@ -25,7 +32,6 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <time.h>
-#include <unistd.h>
 
 enum {
     MAX_SERVERS = 16,
@@ -38,8 +44,9 @@ enum {
     LATENCY_POWERS = 10,
 };
 
-typedef struct {
+typedef struct Connection {
     Channel channel;
+    struct Connection *partner; // the worker of a producer, the producer of a worker, or NULL
     int socket;
     SSL *tls; // or NULL
     bool is_blocked; // the socket has not taken all output
@@ -47,7 +54,7 @@ typedef struct {
     double sent_s;
 } Connection;
 
-Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64, .sha = ""};
+Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64};
 
 static struct {
     const Protocol *protocol;
@@ -55,6 +62,7 @@ static struct {
     struct sockaddr_in servers[MAX_SERVERS];
     size_t server_count, connections, keys, operations;
     double warm_up_s, seconds;
+    bool is_in_order;
 } options = {.connections = 1, .keys = 1, .operations = SIZE_MAX, .seconds = INFINITY};
 
 // The handshakes, the warm-up, the measurement, or the closing of sessions.
@@ -64,7 +72,7 @@ static struct {
     size_t latencies[LATENCY_POWERS][LATENCY_DIGITS];
 } phase;
 
-static Connection *connections;
+static Connection *connections; // the workers follow the others
 static int poller;
 
 static double read_clock_s(clockid_t clock) {
@@ -82,6 +90,7 @@ static void watch(Connection *connection, int action) {
 }
 
 static void connect_to(Connection *connection, const struct sockaddr_in *server) {
+    connection->channel.number = connection - connections;
     connection->channel.state = allocate(1, options.protocol->state_bytes);
     connection->socket = socket(AF_INET, SOCK_STREAM, 0);
     if (connection->socket < 0 ||
@@ -111,17 +120,24 @@ static void flush(Connection *connection) {
     }
 }
 
-static void queue_pipeline(Connection *connection, double now_s) {
+static void send_pipeline(Connection *connection, double now_s) {
+    Connection *worker = connection->partner;
     connection->sent_s = now_s;
     while (connection->unanswered < load.pipeline && phase.sent < phase.limit) {
-        size_t number = (load.operation == FILL ? phase.sent : (size_t)lrand48()) % options.keys;
+        size_t number = (options.is_in_order ? phase.sent : (size_t)lrand48()) % options.keys;
         char key[KEY_BYTES + 1] = "key:000000000000";
         for (char *digit = key + KEY_BYTES - 1; number; number /= 10)
             *digit-- += number % 10;
+        if (worker) {
+            options.protocol->request(&worker->channel, key);
+            worker->unanswered++;
+            flush(worker);
+        }
         options.protocol->request(&connection->channel, key);
         connection->unanswered++;
         phase.sent++;
     }
+    flush(connection);
 }
 
 static void record_latency(double seconds, size_t operations) {
@@ -155,12 +171,16 @@ static void read_replies(Connection *connection) {
         return;
     if (finished > connection->unanswered)
         errx(1, "a server has sent a reply without a request");
+    connection->unanswered -= finished;
+    if (connection->partner && connection->partner->unanswered)
+        return;
+    if (connection->channel.is_worker)
+        connection = connection->partner;
     double now_s = read_clock_s(CLOCK_MONOTONIC);
     record_latency(now_s - connection->sent_s, finished);
     phase.answered += finished;
-    connection->unanswered -= finished;
     if (!connection->unanswered && now_s < phase.deadline_s)
-        queue_pipeline(connection, now_s);
+        send_pipeline(connection, now_s);
 }
 
 // ------------------------------------------------------------------ phases
@@ -181,6 +201,13 @@ static void finish_phase(void) {
     }
 }
 
+static void send_message(Connection *connection, void (*queue_message)(Channel *)) {
+    queue_message(&connection->channel);
+    connection->unanswered = 1;
+    connection->sent_s = read_clock_s(CLOCK_MONOTONIC);
+    flush(connection);
+}
+
 // Sends one message on each connection, if the protocol has it, and waits for the replies.
 static void exchange(void (*queue_message)(Channel *)) {
     if (!queue_message)
@@ -188,10 +215,9 @@ static void exchange(void (*queue_message)(Channel *)) {
     memset(&phase, 0, sizeof phase);
     for (; phase.sent < options.connections; phase.sent++) {
         Connection *connection = &connections[phase.sent];
-        queue_message(&connection->channel);
-        connection->unanswered = 1;
-        connection->sent_s = read_clock_s(CLOCK_MONOTONIC);
-        flush(connection);
+        send_message(connection, queue_message);
+        if (connection->partner)
+            send_message(connection->partner, queue_message);
     }
     finish_phase();
 }
@@ -201,10 +227,8 @@ static size_t apply_load(double seconds, size_t limit) {
     memset(&phase, 0, sizeof phase);
     phase.deadline_s = read_clock_s(CLOCK_MONOTONIC) + seconds;
     phase.limit = limit;
-    for (size_t index = 0; index < options.connections; index++) {
-        queue_pipeline(&connections[index], read_clock_s(CLOCK_MONOTONIC));
-        flush(&connections[index]);
-    }
+    for (size_t index = 0; index < options.connections; index++)
+        send_pipeline(&connections[index], read_clock_s(CLOCK_MONOTONIC));
     finish_phase();
     return phase.answered;
 }
@@ -222,12 +246,14 @@ static void print_latencies(void) {
 
 static void measure(void) {
     size_t warm_up = options.warm_up_s ? apply_load(options.warm_up_s, SIZE_MAX) : 0;
+    printf("{\"warm_up_operations\": %zu,\n", warm_up);
+    fflush(stdout);
     double cpu_before_s = read_clock_s(CLOCK_PROCESS_CPUTIME_ID);
     double began_s = read_clock_s(CLOCK_MONOTONIC);
     size_t operations = apply_load(options.seconds, options.operations);
     double ended_s = read_clock_s(CLOCK_MONOTONIC);
-    printf("{\"cpu_s\": %f, ", read_clock_s(CLOCK_PROCESS_CPUTIME_ID) - cpu_before_s);
-    printf("\"operations\": %zu, \"warm_up_operations\": %zu, ", operations, warm_up);
+    printf("\"cpu_s\": %f, ", read_clock_s(CLOCK_PROCESS_CPUTIME_ID) - cpu_before_s);
+    printf("\"operations\": %zu, ", operations);
     printf("\"began_s\": %f, \"ended_s\": %f, \"latencies_us\": [", began_s, ended_s);
     print_latencies();
     puts("]}");
@@ -252,9 +278,11 @@ static const Protocol *parse_protocol(const char *name) {
 }
 
 static Operation parse_operation(const char *name) {
-    const char *names[OPERATION_COUNT] = {"FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
-                                          "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE",
-                                          "EVALSHA"};
+    const char *names[OPERATION_COUNT] = {
+        "FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
+        "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE",
+        "update user", "token bucket", "job script", "list queue", "stream queue",
+    };
     for (Operation operation = 0; operation < OPERATION_COUNT; operation++)
         if (strcmp(name, names[operation]) == 0)
             return operation;
@@ -272,6 +300,16 @@ static void add_server(char *address) {
     server->sin_port = htons(parse_number(address, 1, UINT16_MAX));
 }
 
+static void add_argument(const char *text) {
+    if (load.argument_count == MAX_ARGUMENTS)
+        errx(2, "more than %d arguments", MAX_ARGUMENTS);
+    load.arguments[load.argument_count++] = text;
+}
+
+static bool has_workers(void) {
+    return load.operation == LIST_QUEUE || load.operation == STREAM_QUEUE;
+}
+
 static void parse_options(int count, char **arguments) {
     const struct option known[] = {
         {"protocol", required_argument, NULL, 'p'},
@@ -285,7 +323,9 @@ static void parse_options(int count, char **arguments) {
         {"seconds", required_argument, NULL, 't'},
         {"operations", required_argument, NULL, 'n'},
         {"ca", required_argument, NULL, 'a'},
-        {"sha", required_argument, NULL, 'h'},
+        {"argument", required_argument, NULL, 'A'},
+        {"in-order", no_argument, NULL, 'i'},
+        {"waitaof", no_argument, NULL, 'W'},
         {0},
     };
     for (int option; (option = getopt_long(count, arguments, "", known, NULL)) != -1;)
@@ -297,7 +337,9 @@ static void parse_options(int count, char **arguments) {
         case 'P': load.pipeline = parse_number(optarg, 1, MAX_PIPELINE); break;
         case 'k': options.keys = parse_number(optarg, 1, INT32_MAX); break;
         case 'v': load.value_bytes = parse_number(optarg, 1, MAX_VALUE_BYTES); break;
-        case 'h': load.sha = optarg; break;
+        case 'A': add_argument(optarg); break;
+        case 'i': options.is_in_order = true; break;
+        case 'W': load.sends_waitaof = true; break;
         case 'w': options.warm_up_s = parse_number(optarg, 0, INT32_MAX); break;
         case 't': options.seconds = parse_number(optarg, 0, INT32_MAX); break;
         case 'n': options.operations = parse_number(optarg, 1, INT32_MAX); break;
@@ -308,17 +350,32 @@ static void parse_options(int count, char **arguments) {
         errx(2, "--protocol and --server are required");
     if (isinf(options.seconds) && options.operations == SIZE_MAX)
         errx(2, "--seconds or --operations is required");
+    if (has_workers() && load.pipeline > 1)
+        errx(2, "a queue takes no --pipeline");
+}
+
+static void connect_all(void) {
+    connections = allocate(2 * options.connections, sizeof *connections);
+    for (size_t index = 0; index < options.connections; index++) {
+        Connection *connection = &connections[index], *worker = connection + options.connections;
+        const struct sockaddr_in *server = &options.servers[index % options.server_count];
+        connect_to(connection, server);
+        if (has_workers()) {
+            connection->partner = worker;
+            worker->partner = connection;
+            worker->channel.is_worker = true;
+            connect_to(worker, server);
+        }
+    }
 }
 
 int main(int count, char **arguments) {
     parse_options(count, arguments);
     load.value = memset(allocate(1, load.value_bytes), 'x', load.value_bytes);
     load.password = getenv("LOAD_PASSWORD");
-    srand48(getpid()); // or short runs would all use the same few keys
+    srand48(read_clock_s(CLOCK_MONOTONIC) * 1e3); // or short runs would all use the same few keys
     poller = epoll_create1(0);
-    connections = allocate(options.connections, sizeof *connections);
-    for (size_t index = 0; index < options.connections; index++)
-        connect_to(&connections[index], &options.servers[index % options.server_count]);
+    connect_all();
     exchange(options.protocol->open);
     measure();
     exchange(options.protocol->close);

@@ -3,142 +3,207 @@
 #include "load.h"
 
 #include <err.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { MAX_LENGTH_LINE_BYTES = 32, SCORE_BYTES = 8 };
+enum { MAX_DIGITS = 20, MAX_ID_BYTES = 2 * MAX_DIGITS + 1, SCORE_BYTES = 8 };
 
+// Commands that are sent together, and their replies.
+//
+// A word of a command may end with one of these:
+//   %k  the key       %n  the number in the key      %a  the next --argument
+//   %v  the value     %r  a random number            %i  the id in the last reply
+//   %p  the password  %c  the connection's number
+//
+// A line of a reply has to begin with the given text, or to be:
+//   %v  a string of the value's size     %i  an id     %+  a positive integer
+typedef struct Step {
+    const char *const *commands, *const *replies;
+    bool is_read;
+    const struct Step *next;   // follows the replies, as a part of the same operation
+    const struct Step *worker; // is sent on the worker's connection
+} Step;
+
+#pragma GCC diagnostic ignored "-Wmissing-field-initializers"
+#define LIST(...) (const char *const[]){__VA_ARGS__, NULL}
 #define TEN(...) FIVE(__VA_ARGS__), FIVE(__VA_ARGS__)
 #define FIVE(...) __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__
+#define FOUR_QUEUED "+OK", "+QUEUED", "+QUEUED", "+QUEUED", "+QUEUED", "*4\r"
 
-// How the lines of an operation's replies begin. "$" stands for a value of the load's size.
-static const char *const *const EXPECTED[OPERATION_COUNT] = {
-    [FILL] = (const char *[]){"+OK", NULL},
-    [SET] = (const char *[]){"+OK", NULL},
-    [GET] = (const char *[]){"$", NULL},
-    [SET_EX] = (const char *[]){"+OK", NULL},
-    [INCR] = (const char *[]){":", NULL},
-    [MULTI] = (const char *[]){"+OK", "+QUEUED", "+QUEUED", "+QUEUED", "+QUEUED", // until EXEC
-                               "*4\r", "$", "+OK", ":", ":", NULL},
-    [LPUSH ... ZADD] = (const char *[]){":", NULL},
-    [LRANGE ... ZRANGE] = (const char *[]){"*100\r", TEN(TEN("$")), NULL},
-    [EVALSHA] = (const char *[]){":", NULL},
+static const Step POP = {
+    .commands = LIST("BRPOP queue 0"),
+    .replies = LIST("*2\r", "$5\r", "queue\r", "%v"),
+};
+static const Step ACKNOWLEDGE = {LIST("XACK stream workers %i"), LIST(":1\r")};
+static const Step READ_GROUP = {
+    .commands = LIST("XREADGROUP GROUP workers worker:%c COUNT 1 BLOCK 0 STREAMS stream >"),
+    .replies = LIST("*1\r", "*2\r", "$6\r", "stream\r", "*1\r", "*2\r", "$", "%i", //
+                    "*2\r", "$3\r", "job\r", "%v"),
+    .next = &ACKNOWLEDGE,
 };
 
-static const char *const GREETED[] = {"+", NULL};
-
-typedef struct {
-    bool is_open;
-    size_t line; // the next one that is expected
-} State;
-
-static void append_argument(Buffer *output, const char *prefix, const char *data, size_t size) {
-    char *line = (char *)reserve(output, MAX_LENGTH_LINE_BYTES);
-    output->size += snprintf(line, MAX_LENGTH_LINE_BYTES, "$%zu\r\n", strlen(prefix) + size);
-    append_text(output, prefix);
-    append(output, data, size);
-    append_text(output, "\r\n");
-}
-
-static void append_get(Buffer *output, const char *key) {
-    append_text(output, "*2\r\n$3\r\nGET\r\n");
-    append_argument(output, "", key, KEY_BYTES);
-}
-
-static void append_set(Buffer *output, const char *key) {
-    append_text(output, "*3\r\n$3\r\nSET\r\n");
-    append_argument(output, "", key, KEY_BYTES);
-    append_argument(output, "", load.value, load.value_bytes);
-}
+static const Step STEPS[OPERATION_COUNT] = {
+    [FILL] = {LIST("SET %k %v"), LIST("+OK")},
+    [SET] = {LIST("SET %k %v"), LIST("+OK")},
+    [GET] = {LIST("GET %k"), LIST("%v"), .is_read = true},
+    [SET_EX] = {LIST("SET expiring:%k %v EX 1000"), LIST("+OK")},
+    [INCR] = {LIST("INCR count:%k"), LIST("%+")},
+    [MULTI] = {LIST("MULTI", "GET %k", "SET %k %v", "INCR count", "DEL none", "EXEC"),
+               LIST(FOUR_QUEUED, "%v", "+OK", "%+", ":0\r")},
+    [LPUSH] = {LIST("LPUSH list %v"), LIST("%+")},
+    [HSET] = {LIST("HSET hash %k %v"), LIST(":")},
+    [SADD] = {LIST("SADD set %k"), LIST(":")},
+    [ZADD] = {LIST("ZADD zset %n %k"), LIST(":")},
+    [LRANGE] = {LIST("LRANGE listed 0 99"), LIST("*100\r", TEN(TEN("%v"))), .is_read = true},
+    [ZRANGE] = {LIST("ZRANGE ranked 0 99"), LIST("*100\r", TEN(TEN("%v"))), .is_read = true},
+    [UPDATE_USER] = {LIST("MULTI", "HSET user:%k name %v", "INCR count:%k", "ZADD ranking %r %k",
+                          "EXPIRE user:%k 1000", "EXEC"),
+                     LIST(FOUR_QUEUED, ":", "%+", ":", ":1\r")},
+    [TOKEN_BUCKET] = {LIST("EVALSHA %a 1 bucket:%k 1000 5"), LIST(":")},
+    [JOB_SCRIPT] = {LIST("EVALSHA %a 2 job:%k jobs %a"), LIST("%+")},
+    [LIST_QUEUE] = {LIST("LPUSH queue %v"), LIST("%+"), .worker = &POP},
+    [STREAM_QUEUE] = {LIST("XADD stream MAXLEN ~ 1000 * job %v"), LIST("$", "%i"),
+                      .worker = &READ_GROUP},
+};
 
 // The reply shows that the server has accepted the connection, which takes long under load.
+static const Step PING = {LIST("PING"), LIST("+"), .is_read = true};
+static const Step AUTH = {LIST("AUTH %p"), LIST("+OK"), .is_read = true};
+static const Step WAITAOF = {LIST("WAITAOF 1 1 0"), LIST("*2\r", ":1\r", "%+")};
+
+typedef struct {
+    const Step *step;
+    const char *const *expected; // the next line, or NULL between two steps
+    bool is_syncing;             // `expected` belongs to WAITAOF
+    char id[MAX_ID_BYTES + 1];
+} State;
+
+// ------------------------------------------------------------------ requests
+
+typedef struct {
+    const char *data;
+    size_t size;
+} Text;
+
+static Text text_of(const char *string) {
+    return (Text){string, strlen(string)};
+}
+
+static Text format_number(size_t number, char digits[MAX_DIGITS]) {
+    char *first = digits + MAX_DIGITS;
+    do
+        *--first = '0' + number % 10;
+    while (number /= 10);
+    return (Text){first, digits + MAX_DIGITS - first};
+}
+
+static void append_length(Buffer *output, const char *type, size_t length) {
+    Text digits = format_number(length, (char[MAX_DIGITS]){0});
+    append(output, type, 1);
+    append(output, digits.data, digits.size);
+    append(output, "\r\n", 2);
+}
+
+static void append_command(Channel *channel, const char *command, const char *key) {
+    Buffer *output = &channel->output;
+    size_t words = 1, arguments = 0;
+    for (const char *space = command; (space = strchr(space, ' ')); space++)
+        words++;
+    append_length(output, "*", words);
+    for (const char *word = command; words--; word += strcspn(word, " ") + 1) {
+        size_t fixed = strcspn(word, " %");
+        char digits[MAX_DIGITS];
+        Text rest = {0};
+        switch (word[fixed] == '%' ? word[fixed + 1] : 0) {
+        case 'k': rest = (Text){key, KEY_BYTES}; break;
+        case 'n': rest = (Text){key + KEY_BYTES - SCORE_BYTES, SCORE_BYTES}; break;
+        case 'v': rest = (Text){load.value, load.value_bytes}; break;
+        case 'r': rest = format_number(lrand48(), digits); break;
+        case 'c': rest = format_number(channel->number, digits); break;
+        case 'i': rest = text_of(((State *)channel->state)->id); break;
+        case 'p': rest = text_of(load.password); break;
+        case 'a':
+            if (arguments == load.argument_count)
+                errx(2, "`%s` needs another --argument", command);
+            rest = text_of(load.arguments[arguments++]);
+        }
+        append_length(output, "$", fixed + rest.size);
+        append(output, word, fixed);
+        append(output, rest.data, rest.size);
+        append(output, "\r\n", 2);
+    }
+}
+
+static bool needs_waitaof(const Step *step) {
+    return load.sends_waitaof && !step->is_read;
+}
+
+static void send_step(Channel *channel, const Step *step, const char *key) {
+    ((State *)channel->state)->step = step;
+    for (const char *const *command = step->commands; *command; command++)
+        append_command(channel, *command, key);
+    if (needs_waitaof(step))
+        append_command(channel, *WAITAOF.commands, key);
+}
+
 static void greet(Channel *channel) {
-    if (load.password) {
-        append_text(&channel->output, "*2\r\n$4\r\nAUTH\r\n");
-        append_argument(&channel->output, "", load.password, strlen(load.password));
-    } else
-        append_text(&channel->output, "*1\r\n$4\r\nPING\r\n");
+    send_step(channel, load.password ? &AUTH : &PING, NULL);
 }
 
 static void request(Channel *channel, const char *key) {
-    Buffer *output = &channel->output;
-    switch (load.operation) {
-    case GET:
-        append_get(output, key);
+    const Step *step = &STEPS[load.operation];
+    send_step(channel, channel->is_worker ? step->worker : step, key);
+}
+
+// ------------------------------------------------------------------ replies
+
+// Checks a line, and returns the size of its part of the reply.
+static size_t check_line(State *state, const char *line, size_t size) {
+    const char *expected = *state->expected;
+    switch (*expected == '%' ? expected[1] : 0) {
+    case 'v':
+        if (*line == '$' && strtoul(line + 1, NULL, 10) == load.value_bytes)
+            return size + load.value_bytes + 2;
         break;
-    case SET_EX:
-        append_text(output, "*5\r\n$3\r\nSET\r\n");
-        append_argument(output, "expiring:", key, KEY_BYTES);
-        append_argument(output, "", load.value, load.value_bytes);
-        append_text(output, "$2\r\nEX\r\n$4\r\n1000\r\n");
+    case '+':
+        if (*line == ':' && '1' <= line[1] && line[1] <= '9')
+            return size;
         break;
-    case INCR:
-        append_text(output, "*2\r\n$4\r\nINCR\r\n");
-        append_argument(output, "count:", key, KEY_BYTES);
-        break;
-    case MULTI:
-        append_text(output, "*1\r\n$5\r\nMULTI\r\n");
-        append_get(output, key);
-        append_set(output, key);
-        append_text(output, "*2\r\n$4\r\nINCR\r\n$5\r\ncount\r\n");
-        append_text(output, "*2\r\n$3\r\nDEL\r\n$4\r\nnone\r\n");
-        append_text(output, "*1\r\n$4\r\nEXEC\r\n");
-        break;
-    case LPUSH:
-        append_text(output, "*3\r\n$5\r\nLPUSH\r\n$4\r\nlist\r\n");
-        append_argument(output, "", load.value, load.value_bytes);
-        break;
-    case HSET:
-        append_text(output, "*4\r\n$4\r\nHSET\r\n$4\r\nhash\r\n");
-        append_argument(output, "", key, KEY_BYTES);
-        append_argument(output, "", load.value, load.value_bytes);
-        break;
-    case SADD:
-        append_text(output, "*3\r\n$4\r\nSADD\r\n$3\r\nset\r\n");
-        append_argument(output, "", key, KEY_BYTES);
-        break;
-    case ZADD: // the last digits of the member are its score
-        append_text(output, "*4\r\n$4\r\nZADD\r\n$4\r\nzset\r\n");
-        append_argument(output, "", key + KEY_BYTES - SCORE_BYTES, SCORE_BYTES);
-        append_argument(output, "", key, KEY_BYTES);
-        break;
-    case LRANGE:
-        append_text(output, "*4\r\n$6\r\nLRANGE\r\n$6\r\nlisted\r\n$1\r\n0\r\n$2\r\n99\r\n");
-        break;
-    case ZRANGE:
-        append_text(output, "*4\r\n$6\r\nZRANGE\r\n$6\r\nranked\r\n$1\r\n0\r\n$2\r\n99\r\n");
-        break;
-    case EVALSHA:
-        append_text(output, "*6\r\n$7\r\nEVALSHA\r\n");
-        append_argument(output, "", load.sha, strlen(load.sha));
-        append_text(output, "$1\r\n1\r\n$7\r\nlimiter\r\n$4\r\n1000\r\n$1\r\n5\r\n");
+    case 'i':
+        if (size > 2 && size - 2 <= MAX_ID_BYTES && strspn(line, "0123456789-") == size - 2) {
+            memcpy(state->id, line, size - 2);
+            state->id[size - 2] = '\0';
+            return size;
+        }
         break;
     default:
-        append_set(output, key);
+        if (strncmp(line, expected, strlen(expected)) == 0)
+            return size;
     }
+    errx(1, "unexpected reply: %.*s", (int)size - 1, line);
 }
 
 static size_t receive(Channel *channel) {
     State *state = channel->state;
     Buffer *input = &channel->input;
     size_t finished = 0;
-    for (const char *end; (end = memchr(input->data, '\n', input->size));) {
-        const char *const *lines = state->is_open ? EXPECTED[load.operation] : GREETED;
-        const char *line = (char *)input->data, *expected = lines[state->line];
-        bool has_value = *expected == '$';
-        if (strncmp(line, expected, strlen(expected)) != 0 ||
-            (has_value && strtoul(line + 1, NULL, 10) != load.value_bytes))
-            errx(1, "unexpected reply: %.*s", (int)(end - line), line);
-        size_t size = end + 1 - line + (has_value ? load.value_bytes + 2 : 0);
+    for (const uint8_t *end; (end = memchr(input->data, '\n', input->size));) {
+        if (!state->expected)
+            state->expected = state->step->replies;
+        size_t size = check_line(state, (char *)input->data, end + 1 - input->data);
         if (input->size < size)
             break;
         consume(input, size);
-        if (!lines[++state->line]) {
-            state->is_open = true;
-            state->line = 0;
+        if (*++state->expected)
+            continue;
+        state->is_syncing = !state->is_syncing && needs_waitaof(state->step);
+        state->expected = state->is_syncing ? WAITAOF.replies : NULL;
+        if (state->is_syncing)
+            continue;
+        if (state->step->next)
+            send_step(channel, state->step->next, NULL);
+        else
             finished++;
-        }
     }
     return finished;
 }

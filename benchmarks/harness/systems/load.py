@@ -22,7 +22,7 @@ WARM_UP_S = 0.05
 """Keeps the first requests of new connections out of the latencies."""
 _PERCENTILES = (0.5, 0.99, 0.999)
 _SOURCES = Path(__file__).parents[1] / "load"
-_PROGRAM = _SOURCES.parent.parent / "build/load"
+BUILD = Path(__file__).parents[3] / "build"
 
 
 class LoadError(RuntimeError):
@@ -35,13 +35,15 @@ class Load(NamedTuple):
     Attributes:
         operation: `SET`, `GET` or `FILL`; for RESP also `SET EX` and `INCR`; except for ZooKeeper
             also `MULTI`, a transaction of four commands. See `fill` for those that need keys.
-            `benchmarks.collection_speed` has those on collections.
+            `load/resp.c` has the commands of these and all others.
         connections: the number of connections.
         pipeline: how many requests each connection sends at once.
         is_spread: whether the connections are spread over all nodes, not only to the leader.
         keys: the number of different keys.
         value_bytes: the size of each value.
-        sha: of the script for `EVALSHA`; see `benchmarks.rate_limiter`.
+        is_in_order: whether the keys are used in order, not at random.
+        arguments: what the operation's commands need besides keys and values.
+        setup: the commands that have to run once before the first operation.
     """
 
     operation: str
@@ -50,7 +52,9 @@ class Load(NamedTuple):
     is_spread: bool = False
     keys: int = KEYS
     value_bytes: int = VALUE_BYTES
-    sha: str = ""
+    is_in_order: bool = False
+    arguments: tuple[str, ...] = ()
+    setup: tuple[tuple[str, ...], ...] = ()
 
 
 class Sample(NamedTuple):
@@ -118,6 +122,8 @@ def run_load(
     command.append(f"--warm-up={WARM_UP_S}" if operations is None else f"--operations={operations}")
     if seconds is not None:
         command.append(f"--seconds={seconds}")
+    if system.needs_waitaof:
+        command.append("--waitaof")
     environment = dict(os.environb)
     if system.ca is not None:
         command.append(f"--ca={system.ca}")
@@ -141,7 +147,7 @@ def run_load(
 
 def fill(system: System, *, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:
     """Writes each key once. `GET`, `MULTI` and ZooKeeper's `SET` fail on a missing key."""
-    load = Load("FILL", 50, pipeline=16, keys=keys, value_bytes=value_bytes)
+    load = Load("FILL", 50, pipeline=16, keys=keys, value_bytes=value_bytes, is_in_order=True)
     run_load(system, load, operations=keys)
 
 
@@ -156,7 +162,8 @@ def generator_command(protocol: Protocol, servers: Sequence[str], load: Load) ->
         f"--pipeline={load.pipeline}",
         f"--keys={load.keys}",
         f"--value-bytes={load.value_bytes}",
-        f"--sha={load.sha}",
+        *(["--in-order"] if load.is_in_order else []),
+        *(f"--argument={argument}" for argument in load.arguments),
     ]
 
 
@@ -170,13 +177,14 @@ def find_compiler() -> str:
     return compiler
 
 
+def compile_c(name: str, *arguments: str | Path) -> Path:
+    """Runs the compiler with these sources and options, and returns its output in `build/`."""
+    BUILD.mkdir(exist_ok=True)
+    new = BUILD / f"{name}.{os.getpid()}"  # another process may be running the old one
+    subprocess.run([find_compiler(), "-O2", "-Wall", "-Wextra", "-o", new, *arguments], check=True)
+    return new.replace(BUILD / name)
+
+
 @functools.cache
 def _compile_generator() -> Path:
-    compiler = find_compiler()
-    _PROGRAM.parent.mkdir(exist_ok=True)
-    new = _PROGRAM.with_suffix(f".{os.getpid()}")  # another process may be running the old one
-    sources = sorted(_SOURCES.glob("*.c"))
-    subprocess.run(
-        [compiler, "-O2", "-Wall", "-Wextra", "-o", new, *sources, "-lssl", "-lcrypto"], check=True
-    )
-    return new.replace(_PROGRAM)
+    return compile_c("load", *sorted(_SOURCES.glob("*.c")), "-lssl", "-lcrypto")

@@ -1,18 +1,22 @@
 """The systems that Quorate is compared with, each with the settings that its users run it with."""
 
 import asyncio
+import contextlib
 import json
+import os
 import shutil
 import struct
 import subprocess
 import time
 from pathlib import Path
 
+import redis
 from benchmarks.harness.systems.system import (
     NotInstalledError,
     Protocol,
     System,
     find_program,
+    process_cpu_s,
     reply_contains,
 )
 
@@ -20,6 +24,22 @@ from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
+
+_REDIS_HINT = "`make bench` installs Redis 7.4 into build/redis if it finds micromamba"
+
+
+def redis_program(name: str) -> str:
+    return find_program([f"build/redis/bin/{name}", name], _REDIS_HINT)
+
+
+def _children_cpu_s(pid: int) -> float:
+    """Returns the processor time of a process's children, running or ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
+    seconds = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")  # cutime, cstime
+    with contextlib.suppress(OSError):  # a child has just ended, or the kernel lists none
+        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+            seconds += process_cpu_s(int(child))
+    return seconds
 
 
 class Redis(System):
@@ -35,15 +55,24 @@ class Redis(System):
 
     def start(self) -> None:
         (port,) = free_ports(1)
-        self._servers = [f"{LOOPBACK}:{port}"]
+        self._servers = []
+        self._start_server(port)
+        self.find_leader()
+
+    def _start_server(self, port: int, *options: str) -> None:
+        self._servers.append(f"{LOOPBACK}:{port}")
         self._run(
             [
                 *(self._program(), "--bind", LOOPBACK, *self._prepare_port(port), "--save", ""),
-                *("--appendonly", "yes", "--appendfsync", "always"),
+                *("--appendonly", "yes", "--appendfsync", "always", *options),
             ],
-            server=self._servers[0],
+            server=self._servers[-1],
         )
-        self.find_leader()
+
+    @property
+    def cpu_s(self) -> float:
+        """Includes the child processes that rewrite the append-only file."""
+        return super().cpu_s + sum(map(_children_cpu_s, self.pids))
 
     def find_leader(self) -> None:
         self._wait_until(self._answers)
@@ -61,7 +90,40 @@ class Redis(System):
 
     @staticmethod
     def _program() -> str:
-        return find_program(["redis-server"], "apt-get install redis-server")
+        return redis_program("redis-server")
+
+
+class ReplicatedRedis(Redis):
+    """A master and two replicas, all with `appendfsync always`.
+
+    With `WAITAOF 1 1 0` behind it, a write is on the disks of two of three servers when the client
+    continues, as with Quorate. The master answers reads alone.
+    """
+
+    name = "Redis with two replicas"
+    is_replicated = True
+    needs_waitaof = True
+
+    def version(self) -> str:
+        version = super().version()
+        if tuple(map(int, version.split(".")[:2])) < (7, 2):
+            raise NotInstalledError(f"Redis {version} has no WAITAOF; {_REDIS_HINT}")
+        return version
+
+    def start(self) -> None:
+        master, *replicas = free_ports(3)
+        self._servers = []
+        self._start_server(master, "--repl-diskless-sync-delay", "0")
+        self.find_leader()
+        for port in replicas:
+            self._start_server(port, "--replicaof", LOOPBACK, str(master))
+        with redis.Redis(LOOPBACK, master) as client:
+            self._wait_until(lambda: self._replicas_sync(client))
+
+    @staticmethod
+    def _replicas_sync(client: redis.Redis) -> bool:
+        pipeline = client.pipeline(transaction=False).set("probe", "").delete("probe")
+        return pipeline.execute_command("WAITAOF", 1, 2, 100).execute()[-1] == [1, 2]
 
 
 class SecureRedis(Redis):

@@ -38,6 +38,7 @@ class System(ABC):
         protocol: the protocol for clients.
         is_replicated: whether it has three nodes, not one.
         polls: whether it takes much processor time without a load.
+        needs_waitaof: whether a write is durable on two nodes only after `WAITAOF 1 1 0`.
         warm_up_turns: how many turns under load it needs to reach its full speed.
         access: TLS and the password for its clients, once it runs.
         ca: the certificate of its authority, if it uses TLS.
@@ -47,6 +48,7 @@ class System(ABC):
     protocol = Protocol.RESP
     is_replicated = True
     polls = False
+    needs_waitaof = False
     warm_up_turns = 10
     access = ANONYMOUS
     ca: Path | None = None

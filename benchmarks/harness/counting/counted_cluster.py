@@ -1,0 +1,145 @@
+"""Three nodes under callgrind, which take turns with the load generator."""
+
+import contextlib
+import json
+import select
+import shutil
+import socket
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import hiredis
+from benchmarks.harness.counting import profiles
+from benchmarks.harness.counting.lock_step import Order, Scheduler
+from benchmarks.harness.systems.load import Load, LoadError, generator_command
+from benchmarks.harness.systems.program_loads import filling
+from benchmarks.harness.systems.system import Protocol, find_program
+
+from quorate.protocol.addresses import parse_address
+from quorate.tools.local_cluster.cluster import LocalCluster
+
+ROUND_NS = 1_000_000
+"""A batch of writes takes two rounds of turns, so the clock runs about as under a real load."""
+WARM_UP_S = 0.004
+"""Of the virtual clock: the first batches of new connections are not counted."""
+MAX_WAIT_NS = 10 * 10**9
+"""Of the virtual clock, for a leader or a reply."""
+_ELECTION_ROUNDS = 10
+_ELECTION_ROUND_NS = 10 * ROUND_NS
+
+
+def find_valgrind() -> str:
+    return find_program(["valgrind"], "apt-get install valgrind")
+
+
+@contextlib.contextmanager
+def counted_cluster(directory: Path, program: Sequence[str]) -> Iterator["CountedCluster"]:
+    """Starts the nodes with this `quorate` command. Only the profiles stay in the directory."""
+    shutil.rmtree(directory, ignore_errors=True)
+    with contextlib.ExitStack() as processes, Scheduler() as scheduler:
+        command = [*scheduler.launcher(), "PYTHONHASHSEED=0", find_valgrind(), *profiles.OPTIONS]
+        # The program begins with `env`, so valgrind has to follow an exec.
+        command += ["--trace-children=yes", f"--callgrind-out-file={directory}/cluster/%p"]
+        nodes = LocalCluster.create(directory / "cluster", program=[*command, *program])
+        processes.enter_context(nodes).start()
+        yield CountedCluster(nodes, scheduler)
+    shutil.rmtree(nodes.directory)
+
+
+class CountedCluster:
+    """Counts the instructions of the leader and of one follower."""
+
+    def __init__(self, nodes: LocalCluster, scheduler: Scheduler) -> None:
+        self._directory = nodes.directory
+        self._scheduler = scheduler
+        pids = {member.client: nodes.pid(member.id) for member in nodes.members}
+        self._pids = list(pids.values())
+        for pid in self._pids:
+            scheduler.admit(pid)
+        self._server = self._wait_for_leader(nodes.servers)
+        self._pids.sort(key=lambda pid: pid != pids[self._server])
+
+    def count(self, name: str, load: Load, operations: int) -> list[Path]:
+        """Applies a load to its own data, and returns the profiles of the leader and a follower.
+
+        Raises:
+            LoadError: a request has failed.
+        """
+        for command in (("FLUSHALL",), *load.setup):
+            if isinstance(reply := self._ask(self._server, *command), hiredis.ReplyError):
+                raise LoadError(f"{command[0]}: {reply}")
+        self._generate(filling(load), f"--operations={load.keys}")
+        counted = dict(zip(("leader", "follower"), self._pids, strict=False))
+
+        def order(order: Order) -> None:
+            for pid in counted.values():
+                self._scheduler.give_turn(pid, order)
+
+        options = (f"--operations={operations}", f"--warm-up={WARM_UP_S}")
+        self._generate(load, *options, on_measurement=lambda: order(Order.BEGIN_COUNT))
+        order(Order.END_COUNT)
+        return [
+            next(self._directory.glob(f"{pid}.*")).replace(
+                self._directory.parent / f"{name}.{role}"
+            )
+            for role, pid in counted.items()
+        ]
+
+    def _generate(
+        self, load: Load, *options: str, on_measurement: Callable[[], None] | None = None
+    ) -> None:
+        """Runs the load generator. No node has a turn after the generator's end."""
+        command = generator_command(Protocol.RESP, [self._server], load)
+        with subprocess.Popen(
+            [*self._scheduler.launcher(), *command, *options],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as generator:
+            try:
+                self._scheduler.admit(generator.pid)
+                while self._scheduler.give_turn(generator.pid):
+                    if on_measurement is not None and _is_readable(generator.stdout):
+                        on_measurement()
+                        on_measurement = None
+                    self._run_round()
+            except BaseException:
+                generator.kill()
+                raise
+            _, errors = generator.communicate()
+        if generator.returncode != 0:
+            raise LoadError(errors.strip())
+
+    def _run_round(self, duration_ns: int = ROUND_NS) -> None:
+        for pid in self._pids:
+            if not self._scheduler.give_turn(pid):
+                raise RuntimeError(f"a node has ended; its log is in {self._directory}")
+        self._scheduler.now_ns += duration_ns
+
+    def _wait_for_leader(self, servers: Sequence[str]) -> str:
+        while self._scheduler.now_ns < MAX_WAIT_NS:
+            for _ in range(_ELECTION_ROUNDS):
+                self._run_round(_ELECTION_ROUND_NS)
+            for server in servers:
+                with contextlib.suppress(ConnectionRefusedError):
+                    status = self._ask(server, "QUORATE.STATUS")
+                    if isinstance(status, bytes) and json.loads(status)["role"] == "leader":
+                        return server
+        raise TimeoutError(f"no node leads; the logs are in {self._directory}")
+
+    def _ask(self, server: str, *command: str) -> object:
+        reader, deadline_ns = hiredis.Reader(), self._scheduler.now_ns + MAX_WAIT_NS
+        with socket.create_connection(parse_address(server)) as link:
+            link.sendall(hiredis.pack_command(command))
+            while (reply := reader.gets()) is False:
+                if self._scheduler.now_ns > deadline_ns:
+                    raise TimeoutError(f"{server} does not answer {command[0]}")
+                self._run_round()
+                if _is_readable(link):
+                    reader.feed(link.recv(65536))
+        return reply
+
+
+def _is_readable(file: object) -> bool:
+    return bool(select.select([file], [], [], 0)[0])

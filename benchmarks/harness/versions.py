@@ -1,0 +1,48 @@
+"""Other versions of Quorate: commits, and the directories of other checkouts."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from benchmarks.harness.systems.load import BUILD
+from benchmarks.harness.turns import report
+
+from quorate.compilation import COMPILE_VARIABLE, IS_COMPILED
+
+
+def program_of(version: str) -> tuple[str, ...]:
+    """Returns the `quorate` command of a checkout as it is, or of a commit.
+
+    A commit is compiled if this checkout is. It stays in `build/commits/` for the next time.
+    """
+    is_checkout = (Path(version) / "src/quorate").is_dir()
+    sources = Path(version).absolute() if is_checkout else _unpack(version)
+    # `-P` keeps the current directory out of the import path.
+    return ("env", f"PYTHONPATH={sources / 'src'}", sys.executable, "-P", "-m", "quorate.cli")
+
+
+def _unpack(version: str) -> Path:
+    command = ["git", "rev-parse", "--verify", "--quiet", f"{version}^{{commit}}"]
+    commit = subprocess.run(command, capture_output=True, check=False, text=True).stdout.strip()
+    if not commit:
+        sys.exit(f"{version} is neither a commit nor the directory of a checkout")
+    directory = BUILD / "commits" / f"{commit[:12]}-{'compiled' if IS_COMPILED else 'interpreted'}"
+    if directory.exists():
+        return directory
+    new = directory.with_suffix(".new")  # an interrupted build is never used
+    shutil.rmtree(new, ignore_errors=True)
+    archive = subprocess.run(["git", "archive", commit], capture_output=True, check=True).stdout
+    new.mkdir(parents=True)
+    subprocess.run(["tar", "--extract", "--directory", new], input=archive, check=True)
+    if IS_COMPILED:
+        report(f"compiling {version}, which takes some minutes")
+        subprocess.run(
+            [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"],
+            check=True,
+            cwd=new,
+            env=os.environ | {COMPILE_VARIABLE: "1"},
+            stdout=sys.stderr,
+        )
+    return new.rename(directory)

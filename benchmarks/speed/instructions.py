@@ -1,0 +1,118 @@
+"""Counts the instructions that the nodes execute for each load, however busy the machine is.
+
+    python -m benchmarks.instructions [--against COMMIT|DIRECTORY] [--checkout COMMIT|DIRECTORY]
+        [--load LOAD ...] [--operations 500] [--functions COUNT]
+
+Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
+clock, so each batch has the requests of all 50 connections, and timers fire as at full speed. The
+loads are those of `benchmarks.comparison`, on 1,000 keys that exist. The kernel's work is not
+counted, and no snapshot falls into so few operations.
+
+`--functions` lists the functions that take the most. The profiles stay in `--directory`, for
+`callgrind_annotate` or KCachegrind. Functions of Python have names only if they are compiled.
+"""
+
+import argparse
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+
+from benchmarks.harness.counting.counted_cluster import counted_cluster, find_valgrind
+from benchmarks.harness.counting.profiles import Profile, read_profile
+from benchmarks.harness.systems.load import LoadError
+from benchmarks.harness.systems.program_loads import PROGRAM_LOADS
+from benchmarks.harness.systems.system import NotInstalledError
+from benchmarks.harness.turns import OUTPUT, report
+from benchmarks.harness.versions import program_of
+
+KEYS = 1_000
+ROLES = ("leader", "follower")
+COMPILED_PREFIX = "CPyDef_"
+
+Profiles = dict[str, list[Profile]]
+"""Those of the `ROLES`, by load. A version may lack a load."""
+
+
+def measure(version: str, loads: Sequence[str], operations: int, directory: Path) -> Profiles:
+    program = program_of(version)
+    described = subprocess.run([*program, "--version"], capture_output=True, check=True, text=True)
+    print(f"{version}: {described.stdout.strip()}", flush=True)
+    profiles: Profiles = {}
+    with counted_cluster(directory.absolute(), program) as cluster:
+        for name in loads:
+            try:
+                paths = cluster.count(name, PROGRAM_LOADS[name]._replace(keys=KEYS), operations)
+            except LoadError as error:
+                report(f"{version} cannot run {name}: {error}")
+            else:
+                profiles[name] = list(map(read_profile, paths))
+                report(f"{name}: {thousands(profiles[name], operations)[-1]:,.1f}")
+    return profiles
+
+
+def thousands(profiles: list[Profile], operations: int) -> list[float]:
+    """Returns the figures for one operation: of the leader, of a follower, of three nodes."""
+    leader, follower = (profile.own.total() / operations / 1000 for profile in profiles)
+    return [leader, follower, leader + 2 * follower]
+
+
+def print_table(ours: Profiles, theirs: Profiles, operations: int) -> None:
+    print("\nThousands of instructions for an operation", end="")
+    print("; those of the other version, and the ratio:\n" if theirs else ":\n")
+    print("| load | leader | follower | three nodes |\n|---|---|---|---|")
+    for name, profiles in ours.items():
+        figures = thousands(profiles, operations)
+        cells = [f"{figure:,.1f}" for figure in figures]
+        if name in theirs:
+            pairs = zip(figures, thousands(theirs[name], operations), strict=True)
+            cells = [f"{our:,.1f} / {their:,.1f} = {our / their:.3f}" for our, their in pairs]
+        print(f"| {name} | {' | '.join(cells)} |")
+
+
+def print_functions(profiles: Profiles, operations: int, count: int) -> None:
+    for name, by_role in profiles.items():
+        for role, (own, inclusive) in zip(ROLES, by_role, strict=True):
+            compiled = Counter(
+                {
+                    function.removeprefix(COMPILED_PREFIX): instructions
+                    for function, instructions in inclusive.items()
+                    if function.startswith(COMPILED_PREFIX)
+                }
+            )
+            lists = {"in the function itself": own, "in compiled functions, with calls": compiled}
+            for title, functions in lists.items():
+                if functions:
+                    print(f"\n{name}, {role}: instructions for an operation {title}")
+                for function, instructions in functions.most_common(count):
+                    share = instructions / own.total()
+                    print(f"{instructions / operations:10,.0f} {share:6.1%}  {function}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--against", metavar="VERSION", help="a commit, or a checkout's directory")
+    parser.add_argument("--checkout", metavar="VERSION", default=".", help="instead of this one")
+    parser.add_argument("--load", nargs="+", default=list(PROGRAM_LOADS), choices=PROGRAM_LOADS)
+    parser.add_argument("--operations", type=int, default=500, help="that are counted")
+    parser.add_argument("--functions", type=int, default=0, metavar="COUNT")
+    parser.add_argument("--directory", type=Path, default=OUTPUT / "instructions")
+    arguments = parser.parse_args()
+    loads, operations, directory = arguments.load, arguments.operations, arguments.directory
+    if operations < 1:
+        parser.error("--operations has to be at least 1")
+    try:
+        find_valgrind()
+    except NotInstalledError as error:
+        sys.exit(f"valgrind is not installed: {error}")
+    ours = measure(arguments.checkout, loads, operations, directory / "this")
+    theirs = {}
+    if arguments.against is not None:
+        theirs = measure(arguments.against, loads, operations, directory / "other")
+    print_table(ours, theirs, operations)
+    print_functions(ours, operations, arguments.functions)
+
+
+if __name__ == "__main__":
+    main()

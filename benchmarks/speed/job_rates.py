@@ -1,0 +1,127 @@
+"""Measures the jobs per second of Celery, RQ and BullMQ, on Quorate and on Redis with two replicas.
+
+    python -m benchmarks.job_rates [--rounds 10] [--seconds 3] [--directory build/run/job-rates]
+        [PROGRAM ...]
+
+The servers and programs are those of `benchmarks.jobs`, without faults: both systems are found
+through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. Both run together and
+take turns. In a turn a producer sends jobs as quickly as it can, and the time runs until the last
+job has run. The logs of all processes stay in the directory.
+"""
+
+import argparse
+import contextlib
+import shutil
+import statistics
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks.harness.jobs import programs
+from benchmarks.harness.jobs.ledger import Ledger
+from benchmarks.harness.jobs.programs import Program, Supervisor
+from benchmarks.harness.jobs.runs import exit_if_impossible, run_without_faults
+from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
+from benchmarks.harness.ratios import format_ratio
+from benchmarks.harness.turns import OUTPUT, report
+from tests.support.networks import Network
+
+PROGRAMS = {
+    "celery": programs.celery("Sentinel"),
+    "rq": programs.rq("Sentinel"),
+    "bullmq": programs.bullmq(),
+}
+HEADER = """\
+| jobs per second | Quorate | Redis with two replicas | ratio | µs of servers, Quorate / Redis |
+|---|---|---|---|---|"""
+WARM_UP_JOBS = 500
+WARM_UP_S = 3.0
+"""The first jobs are spread over this time, in which all workers start."""
+
+
+class Deployment:
+    """A program on a system, which remembers its turns."""
+
+    def __init__(self, servers: Servers, supervisor: Supervisor, ledger: Ledger) -> None:
+        self.rates: list[float] = []
+        self._servers = servers
+        self._supervisor = supervisor
+        self._ledger = ledger
+        self._jobs = range(0)
+        self._cpu_us: list[float] = []
+
+    @property
+    def cpu_us(self) -> float:
+        """The processor time of the servers for a job."""
+        return statistics.fmean(self._cpu_us)
+
+    def run(self, count: int, seconds: float = 0) -> float:
+        """Runs new jobs, which are spread over the seconds, and returns their rate."""
+        self._jobs = range(self._jobs.stop, self._jobs.stop + count)
+        run_without_faults(self._supervisor, self._ledger, self._jobs, seconds)
+        return self._ledger.jobs_per_s(self._jobs)
+
+    def take_turn(self, count: int) -> None:
+        before_s = self._servers.cpu_s
+        self.rates.append(self.run(count))
+        self._cpu_us.append((self._servers.cpu_s - before_s) / count * 1e6)
+        report(f"round {len(self.rates)}: {self._servers.name}: {self.rates[-1]:,.0f}/s")
+
+
+@contextlib.contextmanager
+def deployed(program: Program, system: type[Servers], directory: Path) -> Iterator[Deployment]:
+    shutil.rmtree(directory, ignore_errors=True)
+    with contextlib.closing(Network(4, directory)) as network:
+        servers = system(network)
+        servers.start()
+        ledger = Ledger(directory / "ledger")
+        with Supervisor(program, servers, ledger, traces_losses=False) as supervisor:
+            deployment = Deployment(servers, supervisor, ledger)
+            deployment.run(WARM_UP_JOBS, WARM_UP_S)
+            yield deployment
+
+
+def measure(program: Program, directory: Path, *, rounds: int, seconds: float) -> str:
+    with (
+        deployed(program, QuorateServers, directory / "quorate") as ours,
+        deployed(program, RedisServers, directory / "redis") as theirs,
+    ):
+        both = (ours, theirs)
+        count = max(WARM_UP_JOBS, round(min(each.run(WARM_UP_JOBS) for each in both) * seconds))
+        for number in range(rounds):
+            for each in both[:: -1 if number % 2 else 1]:
+                each.take_turn(count)
+    cells = (
+        program.name,
+        *(f"{statistics.median(each.rates):,.0f}" for each in both),
+        format_ratio(ours.rates, theirs.rates),
+        " / ".join(f"{each.cpu_us:,.0f}" for each in both),
+    )
+    return f"| {' | '.join(cells)} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("programs", nargs="*", metavar="PROGRAM", help=", ".join(PROGRAMS))
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--seconds", type=float, default=3, help="rough duration of each turn")
+    parser.add_argument("--directory", type=Path, default=OUTPUT / "run/job-rates")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.programs) - set(PROGRAMS):
+        parser.error(f"no program is named {min(unknown)}; choose from {', '.join(PROGRAMS)}")
+    if arguments.rounds < 2:
+        parser.error("an interval needs at least two --rounds")
+    exit_if_impossible()
+    rows = [
+        measure(
+            PROGRAMS[name],
+            arguments.directory.absolute() / name,
+            rounds=arguments.rounds,
+            seconds=arguments.seconds,
+        )
+        for name in arguments.programs or PROGRAMS
+    ]
+    print(HEADER, *rows, sep="\n")
+
+
+if __name__ == "__main__":
+    main()
