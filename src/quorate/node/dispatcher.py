@@ -239,6 +239,8 @@ class Dispatcher:
             demand = None if command.waits_for is None else self._parser.demand(command, arguments)
             if demand is None:
                 self._begin(connection, command, arguments, request, size, now)
+                if command.is_push and not connection.backlog:
+                    self._blocked.batch.add_push(state.database or 0, arguments[1])
             else:
                 deadline = deadline_after(demand.timeout_ms, now)
                 waiter = Waiter(

@@ -319,6 +319,7 @@ class Gateway:
         now: int,
         *,
         can_submit: bool,
+        ends_batch: bool = True,
         refusal: bytes | None = None,
         finishes_begun: bool = False,
         is_hopeless: bool = False,
@@ -329,6 +330,7 @@ class Gateway:
             ready: gets the work for the driver.
             now: the present time.
             can_submit: whether there is a leader for operations.
+            ends_batch: false while the driver collects more requests for one batch.
             refusal: the reply to all requests while this node cannot serve them.
             finishes_begun: whether submitted requests wait for their outcome despite the refusal.
             is_hopeless: whether all requests time out at once.
@@ -368,6 +370,8 @@ class Gateway:
         self._responder.serve_active(ready, now)
         if self._pushes.due:
             self._responder.send_pushes(ready, now)
+        if ends_batch and not (blocked.batch.is_empty or dispatcher.killed):
+            blocked.end_batch(now, can_submit=can_submit)
         self._relay_commands(ready)
         dispatcher.hand_over(ready)
         if broker.is_used and not is_reporting:

@@ -327,6 +327,7 @@ class Node:
                 clients,
                 now,
                 can_submit=submits and self._has_leader and replica.has_room,
+                ends_batch=submits,
                 refusal=self._refusal(),
                 finishes_begun=self._serving.was_removed and self._finishes_begun,
                 is_hopeless=self._check_hopeless(now),

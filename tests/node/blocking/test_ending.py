@@ -136,6 +136,14 @@ def test_client_unblock(cluster, reason, reply):
     assert "TIMEOUT or ERROR" in str(cluster.call("CLIENT UNBLOCK 1 now"))
 
 
+@pytest.mark.parametrize("ending", ["CLIENT UNBLOCK", "CLIENT KILL ID"])
+def test_push_right_behind_the_end_of_a_wait_stays(cluster, ending):
+    waiter = cluster.send(cluster.leader, "BLMOVE k to LEFT LEFT 0")
+    cluster.send(cluster.leader, "BLPOP other 0.001", f"{ending} {waiter.id}", "RPUSH k a")
+    cluster.run(MS)  # so both run in the middle of a turn
+    assert (cluster.call("LLEN k"), cluster.attempts()) == (1, 0)
+
+
 def test_shutdown_closes_idle_waiters_and_finishes_attempts_and_returns(cluster):
     served, gone, idle = cluster.with_attempts_in_flight(["BLPOP k 0"] * 3, "RPUSH k a b")
     gone.close()

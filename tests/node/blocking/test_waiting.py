@@ -64,6 +64,53 @@ def test_worker_that_returns_during_a_push_does_not_wait_for_a_heartbeat(cluster
     assert worker.take_replies() == [[b"k", b"a"], [b"k", b"b"]]
 
 
+@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize(
+    ("wait", "push"),
+    [
+        ("BRPOP a k 0", "LPUSH k x"),
+        ("BLMOVE k to LEFT LEFT 0", "RPUSH k x"),
+        ("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS s >", "XADD s * f x"),
+    ],
+)
+def test_pops_share_the_entry_of_their_pushes_and_need_no_read_index(cluster, role, wait, push):
+    server = getattr(cluster, role)
+    cluster.call("XGROUP CREATE s g $ MKSTREAM")
+    cluster.send(server, wait)
+    cluster.call(push, server)  # opens both sessions
+    idle = cluster.send(server, wait)
+    last_index = cluster.leader.node.raft.last_index
+    cluster.loses = lambda packet: isinstance(packet.message, ReadIndex)
+    clients = [server.connect() for _ in range(3)]
+    for client, command in zip(clients, (push, wait, push), strict=True):
+        client.send(*command.split())
+    cluster.settle()
+    assert all(b"\r\nx\r\n" in waiter.take() for waiter in (idle, clients[1]))
+    assert cluster.leader.node.raft.last_index == last_index + 1
+
+
+def test_push_that_fails_leaves_the_waiter_waiting(cluster):
+    waiter = cluster.send(cluster.leader, "BLPOP k 0")
+    cluster.call("SET k string")
+    assert str(cluster.call("RPUSH k a")).startswith("WRONGTYPE")
+    cluster.call("DEL k")
+    cluster.call("RPUSH k b")
+    assert waiter.take_replies() == [[b"k", b"b"]]
+
+
+def test_timeout_before_the_end_of_a_batch_takes_a_read_index_and_writes_nothing(cluster):
+    cluster.loses = lambda packet: packet.to == cluster.follower.id
+    waiter = cluster.follower.connect()
+    waiter.send("BLPOP", "k", "0.001")
+    cluster.follower.read_clients()
+    cluster.step(2 * MS)
+    cluster.run(50 * MS)
+    assert not waiter.take()
+    cluster.heal()
+    cluster.run(SECOND)
+    assert (waiter.take(), cluster.attempts()) == (b"*-1\r\n", 0)
+
+
 def test_idle_waiters_and_timeouts_write_nothing(cluster):
     last_index = cluster.leader.node.raft.last_index
     waiters = [cluster.send(server, "BLMOVE k to LEFT LEFT 0.3") for server in cluster.up]

@@ -56,6 +56,7 @@ def _steps_to(elements: List, position: int) -> int:
     "LPUSH key element [element ...]",
     "write denyoom fast",
     "Adds elements at the left end of a list, one after the other. Answers its length.",
+    is_push=True,
 )
 def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
     return _push(context, key, context.collection(key, List), new, is_left=True)
@@ -65,6 +66,7 @@ def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
     "RPUSH key element [element ...]",
     "write denyoom fast",
     "Adds elements at the right end of a list. Answers its length.",
+    is_push=True,
 )
 def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
     return _push(context, key, context.collection(key, List), new, is_left=False)

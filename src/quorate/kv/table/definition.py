@@ -197,6 +197,7 @@ class Command(Definition):
         counts_own_work: whether it counts its work and checks the size of its reply at every
             level that has it. This follows from `level`: only the earliest commands do not.
         returns: the stored data in its reply.
+        is_push: whether a call adds an element to its first key, for which others may wait.
         waits_for: finds what a call of a blocking command waits for; None for other commands.
         cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
         is_cheap: whether a call without options is quick and has a short reply.
@@ -218,6 +219,7 @@ class Command(Definition):
         cost_keys: FindCostKeys | None,
         earlier_syntax: tuple[int, str] | None,
         inspects: bool,
+        is_push: bool,
         waits_for: FindDemand | None,
     ) -> None:
         is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
@@ -232,6 +234,7 @@ class Command(Definition):
         self.counts_own_work = level >= Since.OWN_WORK
         self.may_take_long = is_slow or (self.counts_own_work and "fast" not in self.flags)
         self.returns = returns
+        self.is_push = is_push
         self.waits_for = waits_for
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
@@ -353,6 +356,7 @@ class Family:
         cost_keys: FindCostKeys | None = None,
         earlier_syntax: tuple[int, str] | None = None,
         inspects: bool = False,
+        is_push: bool = False,
         waits_for: FindDemand | None = None,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
@@ -376,6 +380,7 @@ class Family:
                 cost_keys=cost_keys,
                 earlier_syntax=earlier_syntax,
                 inspects=inspects,
+                is_push=is_push,
                 waits_for=waits_for,
             )
             self.commands[command.name.upper().encode()] = command

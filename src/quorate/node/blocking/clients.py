@@ -1,10 +1,11 @@
 """Handles each blocking call of a node, from its arrival to its reply.
 
-A waiter is in one of three phases, and its connection has a `Wait` in each:
+A waiter is in one of four phases, and its connection has a `Wait` in each:
 
-- *Reading.* It begins with a read index, an ordinary read of its connection. So it follows the
-  requests before it, and fails like a read on a node that cannot serve. It skips this phase if the
-  node's state shows an element for it.
+- *New*, in the queues of its sources until the node submits its next batch. So a call that can get
+  an element needs no read index. A call that only reads, or follows unanswered ones, skips this.
+- *Reading.* It takes a read index, an ordinary read of its connection. So it follows the requests
+  before it, and fails like a read on a node that cannot serve.
 - *Idle*, in the queues of its sources.
 - *Attempting*: the form of its command that does not wait is on its way through the log. If that
   finds nothing, the waiter is idle again. A waiter that only reads is *reading* instead.
@@ -22,6 +23,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
+from quorate.node.blocking.batch import NextBatch
 from quorate.node.blocking.probes import Probes
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.blocking.turns import Turns
@@ -60,6 +62,7 @@ class BlockedClients:
         queues: the idle waiters. The gateway reports changed keys to it.
         turns: decides which elements this node may take. The gateway reports attempts to it.
         attempts: the writes for waiters; read-only.
+        batch: the dispatcher reports pushes to it.
     """
 
     def __init__(
@@ -76,6 +79,7 @@ class BlockedClients:
     ) -> None:
         self.queues = WaitQueues(interest)
         self.turns = Turns(replica.raft.me, self.queues)
+        self.batch = NextBatch()
         self._replica = replica
         self._serving = serving
         self._parser = parser
@@ -126,7 +130,12 @@ class BlockedClients:
         self._waiters[connection.id] = waiter
         self._bytes += waiter.size
         waiter.rank = (waiter.rank[0], next(self._arrivals))
-        if not self._serve_at_once(waiter, now):
+        if waiter.demand.count and not connection.has_unanswered and self._can_serve:
+            waiter.is_new = True
+            self.batch.arrivals.append(waiter)
+            self.queues.add(waiter)
+            self._wait(waiter)
+        else:
             self._request_read_index(waiter, now)
 
     def _check_memory(self, waiter: Waiter) -> None:
@@ -135,24 +144,27 @@ class BlockedClients:
         if self._bytes + waiter.size > most:
             raise CommandError(f"blocked clients exceed maximum allowed memory ({most} bytes)")
 
-    def _serve_at_once(self, waiter: Waiter, now: int) -> bool:
-        """Serves a call without a read index if an element is free; returns whether it did."""
-        is_next = not waiter.connection.has_unanswered
-        if not (waiter.demand.count and is_next and self._may_probe and self._can_serve):
-            return False
-        self.turns.expire(now)
-        for source in waiter.sources:
-            supply = self._probes.supply(source)
-            if supply and self.queues.first(source) is None:
-                share = self.turns.share(source, supply, now)
-                if share:
-                    self._serve(waiter, source, share, now)
-                    return True
-        return False
+    def end_batch(self, now: int, *, can_submit: bool) -> None:
+        """Makes the attempts that join the node's next batch. Other new waiters begin to read."""
+        batch = self.batch
+        if self.queues.has_waiters and self._can_serve and self._may_probe:
+            left = self._serve_changed(now)
+            for (database, key), pushes in batch.pushes.items():
+                for source in self.queues.sources_at(database, key):
+                    if can_submit and left > 0:
+                        left -= self._follow_pushes(source, min(pushes, left), now)
+        for waiter in batch.arrivals:
+            if waiter.is_new and not waiter.is_ending:
+                self._request_read_index(waiter, now)
+        batch.arrivals.clear()
+        batch.pushes.clear()
 
     # ------------------------------------------------------------------ reading
 
     def _request_read_index(self, waiter: Waiter, now: int) -> None:
+        waiter.is_new = False
+        self.queues.remove(waiter)
+        self._stop_waiting(waiter.connection, now)
         read = Read(EMPTY_QUERY, partial(self._examine, waiter))
         slot = self._pending.add(waiter.connection, read, size=REQUEST_BYTES, now=now)
         self._await_read(waiter, slot)
@@ -236,9 +248,14 @@ class BlockedClients:
             self.close_all()
             self.queues.changed.clear()
         elif self._may_probe:
-            changed, left = self.queues.changed, MAX_SERVED
-            while changed and left > 0:
-                left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
+            self._serve_changed(now)
+
+    def _serve_changed(self, now: int) -> int:
+        """Serves the queues of changed keys; returns the rest of `MAX_SERVED`."""
+        changed, left = self.queues.changed, MAX_SERVED
+        while changed and left > 0:
+            left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
+        return left
 
     def _serve_queue(self, source: Source, most: int, now: int) -> int:
         """Serves the waiters that can get something, up to `most`; returns how many it served."""
@@ -257,6 +274,21 @@ class BlockedClients:
             self._serve(waiter, source, max(1, share), now)
         self.queues.note_change(source)
         return most
+
+    def _follow_pushes(self, source: Source, pushes: int, now: int) -> int:
+        """Makes attempts for elements that are not pushed yet; returns for how many elements."""
+        if self._probes.supply(source) is None:  # an attempt would end the wait with an error
+            return 1
+        share = self.turns.share_of_pushed(source, pushes)
+        while share > 0:
+            waiter = self.queues.first(source)
+            if waiter is None or waiter.wants_turn or not waiter.demand.count:
+                break
+            self.queues.remove(waiter)
+            if self._is_permitted(waiter, now):
+                self._attempt(waiter, self.turns.new_turn(), now)
+            share -= waiter.demand.count
+        return pushes
 
     def _serve(self, waiter: Waiter, source: Source, share: int, now: int) -> None:
         """Executes a call, or gives its client the turn. It may claim `share` elements."""
@@ -277,6 +309,7 @@ class BlockedClients:
         """Submits an attempt that expires when its client may get `UNKNOWN`."""
         date_ms = self._replica.state.stored_date_at(self._replica.raft.time_ms(now))
         timeout_ms = self._parser.limits.command_timeout_us // 1000
+        waiter.is_new = False
         self.attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
         if waiter.connection.wait is None:
             self._wait(waiter)
@@ -299,7 +332,6 @@ class BlockedClients:
             self.attempts.discard(outcome)
         elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
             waiter.turn = 0
-            self._stop_waiting(waiter.connection, now)
             self._request_read_index(waiter, now)
         elif outcome.encoded:
             self._finish(waiter, outcome.encoded, now)
@@ -323,6 +355,7 @@ class BlockedClients:
         if waiter is None or waiter.is_ending:
             return False
         waiter.end_with(_UNBLOCKED if with_error else 0 if waiter.wants_turn else NullArray())
+        self.queues.remove(waiter)
         self._waits.wake(waiter.connection, WaitReason.ELEMENT)
         return True
 
@@ -364,6 +397,9 @@ class BlockedClients:
         """Handles a timeout, or an end that `WaitList.wake` has brought forward."""
         if self._waiters.get(waiter.connection.id) is not waiter:
             return
+        if waiter.is_new and not waiter.is_ending:  # nil needs a read index
+            self._request_read_index(waiter, now)
+            return
         is_timeout, waiter.is_ending = not waiter.is_ending, True
         if waiter.turn:
             if self._replica.is_working(now) and not self._pending.is_leaving:
@@ -398,7 +434,7 @@ class BlockedClients:
         del self._waiters[waiter.connection.id]
         self._bytes -= waiter.size
         self.queues.remove(waiter)
-        waiter.turn = 0
+        waiter.turn, waiter.is_new = 0, False
 
     def _stop_waiting(self, connection: Connection, now: int) -> None:
         if connection.wait is not None:

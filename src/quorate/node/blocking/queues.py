@@ -37,21 +37,29 @@ class WaitQueues:
         queue = self._queues.get(source)
         return None if queue is None else queue[0]
 
+    def sources_at(self, database: int, key: bytes) -> list[Source]:
+        """Returns the sources in one key that have a queue."""
+        sources = self._sources.get(key)
+        return [] if sources is None else [each for each in sources if each[0] == database]
+
     def add(self, waiter: Waiter) -> None:
+        waiter.is_queued = True
         for source in waiter.sources:
-            if source not in self._queues:
-                self._open(source)
-            insort(self._queues[source], waiter, key=_rank)
+            queue = self._queues.get(source) or self._open(source)
+            if queue and waiter.rank < queue[-1].rank:
+                insort(queue, waiter, key=_rank)
+            else:
+                queue.append(waiter)
             self.changed[source] = None
 
     def remove(self, waiter: Waiter) -> None:
         """Removes a waiter, if it is in its queues."""
+        if not waiter.is_queued:
+            return
+        waiter.is_queued = False
         for source in waiter.sources:
-            queue = self._queues.get(source)
-            position = 0 if queue is None else bisect_left(queue, waiter.rank, key=_rank)
-            if queue is None or position == len(queue) or queue[position] is not waiter:
-                return
-            del queue[position]
+            queue = self._queues[source]
+            del queue[0 if queue[0] is waiter else bisect_left(queue, waiter.rank, key=_rank)]
             if not queue:
                 self._close(source)
 
@@ -68,11 +76,13 @@ class WaitQueues:
     def note_change_of_all(self) -> None:
         self.changed.update(dict.fromkeys(self._queues))
 
-    def _open(self, source: Source) -> None:
+    def _open(self, source: Source) -> list[Waiter]:
         key = source[1][1]
-        self._queues[source] = []
+        queue: list[Waiter] = []
+        self._queues[source] = queue
         self._sources.setdefault(key, {})[source] = None
         self._interest.add(key)
+        return queue
 
     def _close(self, source: Source) -> None:
         key = source[1][1]

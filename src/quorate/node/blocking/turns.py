@@ -72,6 +72,11 @@ class Turns:
             self._left_until.pop(source, None)
         return max(0, spare)
 
+    def share_of_pushed(self, source: Source, elements: int) -> int:
+        """Returns how many of the elements that are about to be pushed are for this node."""
+        owed = self._owed.get(hash(source), [])
+        return elements - (len(owed) - (self._node in owed))
+
     def has_claim(self, source: Source) -> bool:
         return source in self._claimed
 

@@ -31,6 +31,8 @@ class Waiter:
         rank: its place in every queue.
         is_muted: whether the client wants no reply.
         slot: that of its read under way; None if there is none, or if that read found nothing.
+        is_queued: whether it is in its queues.
+        is_new: whether it is there before its read index or its first attempt.
         is_due: whether it has to be executed, whatever its sources hold.
         was_empty: whether all sources were empty at one instant since it arrived. Only then is
             nil a true reply.
@@ -54,6 +56,8 @@ class Waiter:
         "is_due",
         "is_ending",
         "is_muted",
+        "is_new",
+        "is_queued",
         "last_reply",
         "on_finish",
         "rank",
@@ -87,6 +91,8 @@ class Waiter:
         self.wants_turn = wants_turn
         self.is_muted = connection.state.muted_requests != 0
         self.slot: ReplySlot | None = None
+        self.is_queued = False
+        self.is_new = False
         self.is_due = False
         self.was_empty = False
         self.turn = 0

@@ -137,6 +137,7 @@ def _choose_id(context: Context, last_id: bytes, given: bytes, *, is_partial: bo
     "write denyoom fast",
     "Adds an entry to a stream, and may trim it as `XTRIM` does. Answers the id, which `*` takes "
     "from the cluster's Unix time.",
+    is_push=True,
 )
 def xadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     options = _WriteOptions(arguments, is_addition=True)
