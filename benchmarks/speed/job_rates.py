@@ -33,7 +33,7 @@ PROGRAMS = {
 HEADER = """\
 | jobs per second | Quorate | Redis with two replicas | ratio | µs of servers, Quorate / Redis |
 |---|---|---|---|---|"""
-WARM_UP_JOBS = 500
+WARM_UP_JOBS = 200
 WARM_UP_S = 3.0
 """The first jobs are spread over this time, in which all workers start."""
 

@@ -7,15 +7,15 @@ from benchmarks.harness.systems.load import (
     LoadError,
     Sample,
     fill,
-    find_compiler,
     percentiles_ms,
     run_load,
 )
-from benchmarks.harness.systems.other_systems import Etcd, SecureRedis, ZooKeeper
+from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, SecureRedis, ZooKeeper
+from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, prepare
 from benchmarks.harness.systems.quorate import Quorate, SecureQuorate
 from benchmarks.harness.systems.system import NotInstalledError
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("_needs_compiler")]
 SYSTEMS = [
     Quorate,
     *(
@@ -25,25 +25,19 @@ SYSTEMS = [
 ]
 
 
-@pytest.fixture(scope="module", autouse=True)
-def _needs_compiler():
-    try:
-        find_compiler()
-    except NotInstalledError as error:
-        pytest.skip(str(error))
-
-
-@pytest.fixture(scope="module", params=SYSTEMS)
-def system(request, tmp_path_factory):
-    directory = tmp_path_factory.mktemp("system")
+def running(kind, directory):
     # One node has no elections, however busy the machine is.
-    kind = request.param
     system = kind(directory, 1) if issubclass(kind, Quorate) else kind(directory)
     try:
         system.version()
     except NotInstalledError as error:
         pytest.skip(str(error))
-    with system:
+    return system
+
+
+@pytest.fixture(scope="module", params=SYSTEMS)
+def system(request, tmp_path_factory):
+    with running(request.param, tmp_path_factory.mktemp("system")) as system:
         fill(system, keys=1)
         yield system
 
@@ -61,16 +55,61 @@ def test_read_of_missing_key_fails_the_load(system):
         run_load(system, Load("GET", 1, keys=10**9), operations=10)
 
 
-def test_only_successful_transactions_count(tmp_path):
+@pytest.fixture(
+    scope="module", params=[Quorate, pytest.param(ReplicatedRedis, marks=pytest.mark.long)]
+)
+def resp_system(request, tmp_path_factory):
+    with running(request.param, tmp_path_factory.mktemp("system")) as system:
+        yield system
+
+
+@pytest.fixture
+def client(resp_system):
+    with redis.from_url(f"redis://{resp_system.servers[0]}") as client:
+        client.flushall()
+        yield client
+
+
+def test_only_successful_transactions_count(resp_system, client):
     load = Load("MULTI", 3, pipeline=4, keys=20)
-    with Quorate(tmp_path, 1) as system, redis.from_url(f"redis://{system.servers[0]}") as client:
-        fill(system, keys=20)
-        assert client.dbsize() == 20
-        assert run_load(system, load, operations=101).operations == 101
-        assert client.get("count") == b"101"
-        client.set("count", "not a number")
-        with pytest.raises(LoadError, match="unexpected reply: -"):
-            run_load(system, load, operations=1)
+    fill(resp_system, keys=20)
+    assert client.dbsize() == 20
+    assert run_load(resp_system, load, operations=101).operations == 101
+    assert client.get("count") == b"101"
+    client.set("count", "not a number")
+    with pytest.raises(LoadError, match="unexpected reply: -"):
+        run_load(resp_system, load, operations=1)
+
+
+@pytest.mark.parametrize("name", PROGRAM_LOADS)
+def test_prepared_load_adds_no_keys(resp_system, client, name):
+    load = PROGRAM_LOADS[name]._replace(connections=3, keys=5)
+    prepare(resp_system, load)
+    keys = set(client.keys())
+    assert run_load(resp_system, load, operations=11).operations == 11
+    assert set(client.keys()) == keys
+
+
+def test_jobs_count_when_they_are_acknowledged(resp_system, client):
+    load = PROGRAM_LOADS["stream"]._replace(connections=3, keys=11)
+    prepare(resp_system, load)
+    (group,) = client.xinfo_groups("stream")
+    assert (client.xlen("stream"), group["entries-read"], group["pending"]) == (11, 11, 0)
+
+
+@pytest.mark.long
+def test_redis_waits_for_a_replica_after_each_write(tmp_path):
+    with (
+        running(ReplicatedRedis, tmp_path) as system,
+        redis.from_url(f"redis://{system.servers[0]}") as client,
+    ):
+        for name, writes in {"set": 1, "get": 0, "transaction": 1, "list": 2, "stream": 3}.items():
+            load = PROGRAM_LOADS[name]._replace(connections=3, keys=5)
+            prepare(system, load)
+            client.config_resetstat()
+            run_load(system, load, operations=7)
+            statistics = client.info("commandstats").get("cmdstat_waitaof", {"calls": 0})
+            assert statistics["calls"] == 7 * writes
 
 
 def test_percentiles_are_those_of_all_samples_together():

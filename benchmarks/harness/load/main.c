@@ -6,15 +6,16 @@
 //          [--ca FILE] [--argument TEXT ...] [--waitaof]
 //
 // Keys are chosen at random, unless --in-order is given. With --ca it uses TLS. With the variable
-// LOAD_PASSWORD, RESP connections log in. With --waitaof they send `WAITAOF 1 1 0` behind each write.
+// LOAD_PASSWORD, RESP connections log in. With --waitaof they send `WAITAOF 1 1 0` behind each
+// write.
 //
 // Each connection sends a pipeline, waits for all its replies, and repeats this until the seconds
 // or the operations are used up. The result is JSON, and its first line is printed when the
 // measurement begins. After an error the result is incomplete.
 //
 // For a queue, each connection has a second one, a worker. An operation is one job: the worker asks
-// for a job, and the connection adds one. The next job follows when both are finished, so no backlog
-// grows, and only jobs that went all the way are counted.
+// for a job, and the connection adds one. The next job follows when both are finished, so no
+// backlog grows, and only jobs that went all the way are counted.
 //
 // It is in C because it shares the processors with the servers that it measures.
 
@@ -39,6 +40,7 @@ enum {
     MAX_EVENTS = 1024,
     READ_BYTES = 64 * 1024,
     SILENCE_TIMEOUT_MS = 60000,
+    PROMPT_AFTER_MS = 1,
     // Latencies are counted in microseconds, as three digits and a power of ten.
     LATENCY_DIGITS = 1000,
     LATENCY_POWERS = 10,
@@ -73,7 +75,7 @@ static struct {
 } phase;
 
 static Connection *connections; // the workers follow the others
-static int poller;
+static int poller, prompter;
 
 static double read_clock_s(clockid_t clock) {
     struct timespec time;
@@ -89,14 +91,18 @@ static void watch(Connection *connection, int action) {
         err(1, "epoll_ctl");
 }
 
+static int open_socket(const struct sockaddr_in *server) {
+    int opened = socket(AF_INET, SOCK_STREAM, 0);
+    if (opened < 0 || setsockopt(opened, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int)) < 0 ||
+        connect(opened, (const struct sockaddr *)server, sizeof *server) < 0)
+        err(1, "cannot connect to port %d", ntohs(server->sin_port));
+    return opened;
+}
+
 static void connect_to(Connection *connection, const struct sockaddr_in *server) {
     connection->channel.number = connection - connections;
     connection->channel.state = allocate(1, options.protocol->state_bytes);
-    connection->socket = socket(AF_INET, SOCK_STREAM, 0);
-    if (connection->socket < 0 ||
-        setsockopt(connection->socket, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int)) < 0 ||
-        connect(connection->socket, (const struct sockaddr *)server, sizeof *server) < 0)
-        err(1, "cannot connect to port %d", ntohs(server->sin_port));
+    connection->socket = open_socket(server);
     if (options.tls)
         connection->tls = tls_connect(options.tls, connection->socket);
     watch(connection, EPOLL_CTL_ADD);
@@ -185,14 +191,31 @@ static void read_replies(Connection *connection) {
 
 // ------------------------------------------------------------------ phases
 
+// Redis asks its replicas for their offsets when a client begins to wait, and they answer before
+// they have synced. Their next report comes when another client begins to wait, or after up to a
+// second. So once all connections wait in WAITAOF, they would measure that timer. This WAIT stands
+// for the other clients of a busy server: it cannot be satisfied, so Redis asks again.
+static void prompt_replicas(void) {
+    static const char command[] = "WAIT 1000 1\r\n";
+    char replies[READ_BYTES];
+    if (recv(prompter, replies, sizeof replies, MSG_DONTWAIT) > 0 && *replies == '-')
+        errx(1, "the server has refused WAIT");
+    if (send(prompter, command, strlen(command), MSG_NOSIGNAL) < 0)
+        err(1, "send");
+}
+
 static void finish_phase(void) {
+    int timeout_ms = load.sends_waitaof ? PROMPT_AFTER_MS : SILENCE_TIMEOUT_MS, silence_ms = 0;
     while (phase.answered < phase.sent) {
         struct epoll_event events[MAX_EVENTS];
-        int count = epoll_wait(poller, events, MAX_EVENTS, SILENCE_TIMEOUT_MS);
+        int count = epoll_wait(poller, events, MAX_EVENTS, timeout_ms);
         if (count < 0 && errno != EINTR)
             err(1, "epoll_wait");
-        if (count == 0)
+        silence_ms = count == 0 ? silence_ms + timeout_ms : 0;
+        if (silence_ms >= SILENCE_TIMEOUT_MS)
             errx(1, "no reply for %d ms", SILENCE_TIMEOUT_MS);
+        if (count == 0)
+            prompt_replicas();
         for (int index = 0; index < count; index++) {
             if (events[index].events & ~EPOLLOUT)
                 read_replies(events[index].data.ptr);
@@ -355,6 +378,8 @@ static void parse_options(int count, char **arguments) {
 }
 
 static void connect_all(void) {
+    if (load.sends_waitaof)
+        prompter = open_socket(&options.servers[0]);
     connections = allocate(2 * options.connections, sizeof *connections);
     for (size_t index = 0; index < options.connections; index++) {
         Connection *connection = &connections[index], *worker = connection + options.connections;

@@ -97,7 +97,8 @@ class ReplicatedRedis(Redis):
     """A master and two replicas, all with `appendfsync always`.
 
     With `WAITAOF 1 1 0` behind it, a write is on the disks of two of three servers when the client
-    continues, as with Quorate. The master answers reads alone.
+    continues, as with Quorate. The master answers reads alone. Left to itself, Redis stalls for up
+    to a second when all clients wait; the load generator prevents that (`prompt_replicas`).
     """
 
     name = "Redis with two replicas"
