@@ -72,10 +72,11 @@ class BusyNode:
 
     def _read(self, now_ms):
         rng, words = self._rng, draw_words(self._rng, READS, now_ms)
-        fields = COMMANDS[words[0]], words, rng.randrange(2), 2**20, "", True, rng.choice((0, 7))
+        database, reader = rng.randrange(2), rng.choice((0, 7))
+        query = Query(COMMANDS[words[0]], words, database, 2**20, "", touches=True, reader=reader)
         transaction = encode_request(LoggedTransaction("", [], [(0, words)]))
         self.machine.set_date(now_ms + rng.choice((0, 5_000)))
-        self.machine.query(rng.choice((Query(*fields), TransactionQuery(*fields, transaction))))
+        self.machine.query(rng.choice((query, TransactionQuery(query, transaction))))
 
     def end_entry(self, index, now_ms):
         """Does what a node may do between two entries."""

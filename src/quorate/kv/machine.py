@@ -21,6 +21,7 @@ from quorate.kv.data.keyspace import (
     Keyspace,
 )
 from quorate.kv.data.script_store import ScriptFigures
+from quorate.kv.figures import Figures
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.formats.entries import (
     DROPPED_REPLY,
@@ -30,7 +31,7 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.formats.short_writes import Put
 from quorate.kv.old_levels import level1
-from quorate.kv.query import Figures, Query
+from quorate.kv.query import Query
 from quorate.kv.read_executor import ReadExecutor
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP

@@ -1,18 +1,20 @@
 """A read of the data, as the state machine takes it."""
 
-import msgspec
+from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.script_store import ScriptFigures
-from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.table.definition import Command
 from quorate.protocol.replies import ErrorReply, Reply
 
-REPLY_TOO_LONG = "reply exceeds maximum allowed size"
+REPLY_TOO_LONG: Final = "reply exceeds maximum allowed size"
+_MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
 
 
-class Query(msgspec.Struct, frozen=True, gc=False):
-    """A read.
+@mypyc_attr(acyclic=True)
+class Query:
+    """A read. Queries may be shared, so only a new `copy` is changed.
 
     Attributes:
         command: the command to execute.
@@ -24,54 +26,77 @@ class Query(msgspec.Struct, frozen=True, gc=False):
         reader: the tracker for which `KeysTracked` reports its keys; 0 for none.
     """
 
-    command: Command
-    arguments: list[bytes]
-    database: int = 0
-    max_reply_bytes: int = 32 * 1024 * 1024
-    user: str | None = None
-    touches: bool = False
-    reader: int = 0
+    __slots__ = (
+        "arguments",
+        "command",
+        "database",
+        "max_reply_bytes",
+        "reader",
+        "touches",
+        "user",
+    )
+
+    def __init__(
+        self,
+        command: Command,
+        arguments: list[bytes],
+        database: int = 0,
+        max_reply_bytes: int = _MAX_REPLY_BYTES,
+        user: str | None = None,
+        *,
+        touches: bool = False,
+        reader: int = 0,
+    ) -> None:
+        self.command = command
+        self.arguments = arguments
+        self.database = database
+        self.max_reply_bytes = max_reply_bytes
+        self.user = user
+        self.touches = touches
+        self.reader = reader
+
+    def copy(self) -> "Query":
+        return Query(
+            self.command,
+            self.arguments,
+            self.database,
+            self.max_reply_bytes,
+            self.user,
+            touches=self.touches,
+            reader=self.reader,
+        )
 
 
-class TransactionQuery(Query, frozen=True):
-    """A transaction without writes. Its `arguments` only name the keys whose values it returns.
+@mypyc_attr(acyclic=True)
+class TransactionQuery(Query):
+    """A transaction without writes.
 
-    Attributes:
+    Args:
+        query: its `arguments` only name the keys whose values the transaction returns.
         transaction: encoded as for the log.
     """
 
-    transaction: bytes = b""
+    __slots__ = ("transaction",)
+
+    def __init__(self, query: Query, transaction: bytes) -> None:
+        super().__init__(
+            query.command,
+            query.arguments,
+            query.database,
+            query.max_reply_bytes,
+            query.user,
+            touches=query.touches,
+            reader=query.reader,
+        )
+        self.transaction = transaction
+
+    def copy(self) -> Query:
+        return TransactionQuery(self, self.transaction)
 
 
 def is_too_long(result: Reply) -> bool:
     """Whether a read was refused because of its `max_reply_bytes`."""
     return type(result) is ErrorReply and result.text.startswith(REPLY_TOO_LONG)
-
-
-class Figures(msgspec.Struct, frozen=True):
-    """The numbers by which a node describes its data.
-
-    Attributes:
-        databases: by number: how many keys there are, how many expire, and their mean time to live
-            in milliseconds.
-        data_bytes: their computed memory.
-        settings: the settings of the cluster.
-        scripts: the stored scripts and libraries.
-        waiting_to_be_freed: how many large values and databases are removed and not yet freed.
-    """
-
-    databases: list[tuple[int, int, int]]
-    data_bytes: int
-    settings: ClusterSettings
-    scripts: ScriptFigures = ScriptFigures()
-    waiting_to_be_freed: int = 0
-
-    @property
-    def can_evict(self) -> bool:
-        """Whether the policy would find keys to evict at the limit."""
-        is_volatile = self.settings.eviction_policy.is_volatile
-        has_deadlines = any(expiring for _, expiring, _ in self.databases)
-        return self.settings.evicts and (has_deadlines or not is_volatile)
 
 
 def read(*arguments: bytes, database: int = 0) -> Query:

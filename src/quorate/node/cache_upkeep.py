@@ -9,8 +9,8 @@ from typing import Final
 
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.settings import ClusterSettings
+from quorate.kv.figures import Figures
 from quorate.kv.formats.entries import MAX_MARKED_READS, MarkReads, Shrink, encode_request
-from quorate.kv.query import Figures
 from quorate.node.requests.node_writes import NodeWrites
 from quorate.protocol.replies import Reply
 from quorate.raft.server_state import ServerState

@@ -7,8 +7,8 @@ opens its own before any other.
 
 from collections.abc import Callable
 
+from quorate.kv.figures import Figures
 from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
-from quorate.kv.query import Figures
 from quorate.node.cluster.levels import was_written_to
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.gateway import Gateway

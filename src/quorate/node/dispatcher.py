@@ -6,7 +6,6 @@ This module knows no command by its name: see `node.commands` and `node.traits`.
 
 from functools import partial
 
-from quorate.kv.commands.dumps.restore import RESTORE
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
@@ -114,7 +113,7 @@ class Dispatcher:
             self._long_requests[connection.id].cancel()
             self._end_job(connection)
         self._monitors.remove(connection)
-        if connection.running[Write] and not connection.state.muted_requests:
+        if connection.running.writes and not connection.state.muted_requests:
             self._node.statistics.disconnects_during_write += 1
             self._audit += self.retry_notice.reply_lost(connection.addresses[0])
 
@@ -159,6 +158,7 @@ class Dispatcher:
         self._end_reading(connection, now)
 
     def _end_reading(self, connection: Connection, now: int) -> None:
+        connection.release_held()
         if self._monitors.count:
             self._monitors.show_own_calls(connection)
         self._count_incomplete(connection, now)
@@ -179,8 +179,8 @@ class Dispatcher:
 
     def _count_incomplete(self, connection: Connection, now: int) -> None:
         kept_bytes = connection.parser.kept_bytes + connection.state.transactions.kept_bytes
-        if connection.id in self._long_requests:
-            kept_bytes += self._long_requests[connection.id].kept_bytes
+        if connection.state.job is not None:
+            kept_bytes += connection.state.job.kept_bytes
         if kept_bytes or connection.is_incomplete:
             connection.is_incomplete = kept_bytes > 0
             self._memory.set_incomplete(connection.id, kept_bytes, now)
@@ -335,7 +335,7 @@ class Dispatcher:
     def _block(self, waiter: Waiter, now: int) -> None:
         """Begins a call that may wait for an element; a long one when its parsing job ends."""
         self._trackers.cover_waiter(waiter)
-        job = self._long_requests.get(waiter.connection.id)
+        job = waiter.connection.state.job
         if job is None:
             self._blocked.begin(waiter, now)
         else:
@@ -349,7 +349,7 @@ class Dispatcher:
     # ------------------------------------------------------------------ between MULTI and EXEC
 
     def _is_queued(self, arguments: Arguments) -> bool:
-        command = self._parser.commands.get(arguments[0].upper())
+        command = self._parser.look_up(arguments)
         return command is None or not command.traits or Trait.NOT_QUEUED not in command.traits
 
     def _queue(self, connection: Connection, queue: Queue, arguments: Arguments, now: int) -> None:
@@ -366,7 +366,7 @@ class Dispatcher:
         if not self._authorizer.admits(connection, command, arguments, now):
             return
         logged = arguments
-        if command is RESTORE:
+        if isinstance(command, Command) and command.has_payload:
             try:
                 logged = self._parser.decode_payload(arguments, state)
                 size = pending_bytes(logged)
@@ -377,4 +377,4 @@ class Dispatcher:
         if self._monitors.count:
             self._show(connection, command, arguments, now)
         state.transactions.add(state.database, command, logged, size)
-        connection.answer(QUEUED)
+        connection.hold(QUEUED)

@@ -8,8 +8,8 @@ import msgspec
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event
 from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.figures import Figures
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Figures
 from quorate.node.requests.own_session import EncodeReply
 from quorate.node.requests.results import encode_write_reply
 from quorate.replica.replicated_state import ReplicatedState

@@ -22,7 +22,7 @@ from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, ex
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS
-from quorate.kv.query import Figures
+from quorate.kv.figures import Figures
 from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.node import Node
@@ -134,7 +134,7 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         """
         answers: list[ResultT | _QueryError] = []
         # The result stays in this process, so it is not encoded.
-        await self._call(Read(query, answers.append), size=0)  # type: ignore[arg-type]
+        await self._call(Read(query, answers.append), size=0)
         answer = answers[0]
         if isinstance(answer, _QueryError):
             raise answer.error

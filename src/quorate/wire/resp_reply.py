@@ -7,7 +7,7 @@ has.
 
 from collections.abc import Mapping, Sequence
 from io import BytesIO
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias, cast
 
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import (
@@ -28,12 +28,21 @@ OK: Final = b"+OK\r\n"
 
 _ITEMS_PER_PAUSE: Final = 256
 _BYTES_PER_PAUSE: Final = 1024 * 1024
-_INTEGER = b":%d\r\n"  # with a literal format, mypyc never frees a number of 63 bits
-_NULL = {2: b"$-1\r\n", 3: b"_\r\n"}
-_NULL_ARRAY = {2: b"*-1\r\n", 3: b"_\r\n"}
-_TRUE = {2: b":1\r\n", 3: b"#t\r\n"}
-_FALSE = {2: b":0\r\n", 3: b"#f\r\n"}
-_one_line = str.maketrans("\r\n", "  ")  # as Redis does with what it quotes in an error
+_NULL: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
+_NULL_ARRAY: Final = {2: b"*-1\r\n", 3: b"_\r\n"}
+_TRUE: Final = {2: b":1\r\n", 3: b"#t\r\n"}
+_FALSE: Final = {2: b":0\r\n", 3: b"#f\r\n"}
+_SMALL_NUMBERS: Final = [b"%d" % number for number in range(1025)]
+
+
+def _digits(number: int) -> bytes:
+    """Returns a number in decimal. Compiled, `%d` takes several times as long."""
+    return _SMALL_NUMBERS[number] if 0 <= number < len(_SMALL_NUMBERS) else str(number).encode()
+
+
+def _one_line(text: str) -> str:
+    """Replaces line breaks by spaces, as Redis does with what it quotes in an error."""
+    return text.replace("\r", " ").replace("\n", " ")
 
 
 def encode_null(version: RespVersion) -> bytes:
@@ -43,63 +52,70 @@ def encode_null(version: RespVersion) -> bytes:
 
 def encode_integer(number: int) -> bytes:
     """Encodes an integer of at most 64 bits."""
-    return _INTEGER % number
+    return b":%b\r\n" % _digits(number)
 
 
 def encode_bulk(value: bytes) -> bytes:
     """Encodes a string of any bytes."""
     if len(value) >= _BYTES_PER_PAUSE:  # a format would reserve a quarter more memory
         return b"".join((b"$%d\r\n" % len(value), value, b"\r\n"))
-    return b"$%d\r\n%b\r\n" % (len(value), value)
+    return b"$%b\r\n%b\r\n" % (_digits(len(value)), value)
 
 
 def encode_array(replies: Sequence[bytes]) -> bytes:
     """Encodes an array of replies that are encoded already."""
-    return b"*%d\r\n%b" % (len(replies), b"".join(replies))
+    return b"*%b\r\n%b" % (_digits(len(replies)), b"".join(replies))
 
 
 def encode_simple_string(text: str) -> bytes:
     """Encodes a status; line breaks become spaces, since they would end the reply."""
-    return f"+{text.translate(_one_line)}\r\n".encode()
+    return f"+{_one_line(text)}\r\n".encode()
 
 
 def encode_error(code: str, text: str) -> bytes:
     """Encodes an error; line breaks become spaces, since they would end the reply."""
     line = f"-{code} {text}" if text else f"-{code}"
-    return line.translate(_one_line).encode(errors="replace") + b"\r\n"
+    return _one_line(line).encode(errors="replace") + b"\r\n"
 
 
-def encode_reply(reply: Reply, version: RespVersion) -> bytes:  # noqa: PLR0912 - one for each type
+def encode_reply(reply: Reply, version: RespVersion) -> bytes:
     """Encodes any reply. In RESP2 a mapping becomes an array of keys, each before its value."""
-    if isinstance(reply, bytes):  # by far the most frequent
+    if isinstance(reply, bytes):  # compiled, these tests of built-in types cost almost nothing
         return encode_bulk(reply)
-    match reply:
-        case bool():
-            return _TRUE[version] if reply else _FALSE[version]
-        case int():
-            return encode_integer(reply)
-        case float():
-            return _encode_double(format_double(reply), version)
-        case DoubleText():
-            return _encode_double(reply.text, version)
-        case Shaped():
-            return _encode_shaped(reply.shape, reply.items, version)
-        case None:
-            return encode_null(version)
-        case str():
-            return encode_bulk(reply.encode())
-        case SimpleString(text):
-            return encode_simple_string(text)
-        case ErrorReply(code, text):
-            return encode_error(code, text)
-        case NullArray():
-            return _NULL_ARRAY[version]
-        case Mapping():
-            return _encode_shaped(
-                Shape.MAP, [item for pair in reply.items() for item in pair], version
-            )
-        case _:
-            return _encode_items(b"*%d\r\n" % len(reply), reply, version)
+    if isinstance(reply, bool):
+        return _TRUE[version] if reply else _FALSE[version]
+    if isinstance(reply, int):
+        return encode_integer(reply)
+    if isinstance(reply, list):
+        return _encode_sequence(reply, version)
+    if reply is None:
+        return encode_null(version)
+    if isinstance(reply, str):
+        return encode_bulk(reply.encode())
+    if isinstance(reply, float):
+        return _encode_double(format_double(reply), version)
+    return _encode_other(reply, version)
+
+
+def _encode_other(reply: Reply, version: RespVersion) -> bytes:
+    # Unlike `isinstance` and `match`, a test of `type` is quick also where it fails.
+    if type(reply) is SimpleString:
+        return encode_simple_string(reply.text)
+    if type(reply) is Shaped:
+        return _encode_shaped(reply.shape, reply.items, version)
+    if type(reply) is DoubleText:
+        return _encode_double(reply.text, version)
+    if type(reply) is ErrorReply:
+        return encode_error(reply.code, reply.text)
+    if type(reply) is NullArray:
+        return _NULL_ARRAY[version]
+    if isinstance(reply, Mapping):
+        return _encode_shaped(Shape.MAP, [item for pair in reply.items() for item in pair], version)
+    return _encode_sequence(cast("Sequence[Reply]", reply), version)
+
+
+def _encode_sequence(replies: Sequence[Reply], version: RespVersion) -> bytes:
+    return _encode_items(b"*%b\r\n" % _digits(len(replies)), replies, version)
 
 
 def encode_push(items: Sequence[Reply], version: RespVersion) -> bytes:
@@ -114,7 +130,7 @@ def _encode_double(text: bytes, version: RespVersion) -> bytes:
 def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion) -> bytes:
     count = len(replies)
     if version == 2 and shape is not Shape.PAIRED_MAP:
-        return _encode_items(b"*%d\r\n" % count, replies, version)
+        return _encode_sequence(replies, version)
     if shape is Shape.SET:
         return _encode_items(b"~%d\r\n" % count, replies, version)
     if version == 3 and shape is not Shape.PAIRS:
@@ -133,7 +149,7 @@ def _encode_items(
         if begins_pair:
             pieces.append(b"*2\r\n")
         begins_pair = are_pairs and not begins_pair
-        piece = encode_bulk(reply) if type(reply) is bytes else encode_reply(reply, version)
+        piece = encode_reply(reply, version)
         pieces.append(piece)
         size += len(piece)
         if size >= _BYTES_PER_PAUSE or len(pieces) >= _ITEMS_PER_PAUSE:

@@ -67,6 +67,35 @@ def test_same_as_redis(connect, steps):
             assert str(reply) == str(expected), line
 
 
+def in_one_piece(*lines):
+    return b"".join(encode(*line.split()) for line in lines)
+
+
+@pytest.mark.parametrize(("line", "reply"), [("INCR k", b":1\r\n"), ("GET k", b"$-1\r\n")])
+def test_transaction_in_one_piece_is_answered_in_one_piece(cluster, line, reply):
+    client = cluster.leader.connect()
+    client.send_raw(in_one_piece("MULTI", line, "EXEC"))
+    cluster.settle()
+    assert client.take() == b"+OK\r\n+QUEUED\r\n*1\r\n" + reply
+    assert cluster.leader.node.meter.client_traffic.writes == 1
+
+
+def test_replies_of_transactions_keep_their_order_in_any_two_pieces(cluster):
+    client = cluster.leader.connect()
+    steps = [
+        ("SET k 1", b"+OK"),
+        *[("MULTI", b"+OK"), ("INCR k", b"+QUEUED"), ("EXEC", b"*1\r\n:2")],
+        *[("MULTI", b"+OK"), ("INCR k", b"+QUEUED"), ("DISCARD", b"+OK")],
+        *[("MULTI", b"+OK"), ("MULTI", b"-ERR MULTI calls can not be nested"), ("EXEC", b"*0")],
+        *[("MULTI", b"+OK"), ("GET k", b"+QUEUED"), ("EXEC", b"*1\r\n$1\r\n2")],
+    ]
+    for cut in range(1, len(steps)):
+        for part in (steps[:cut], steps[cut:]):
+            client.send_raw(in_one_piece(*[line for line, _ in part]))
+            cluster.settle()
+            assert client.take() == b"".join(reply + b"\r\n" for _, reply in part)
+
+
 @pytest.mark.parametrize("place", ["leader", "follower"])
 def test_pipeline_with_watch(cluster, place):
     server = cluster.leader if place == "leader" else cluster.followers[0]

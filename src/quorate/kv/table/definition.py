@@ -199,8 +199,9 @@ class Command(Definition):
         returns: the stored data in its reply.
         is_push: whether a call adds an element to its first key, for which others may wait.
         waits_for: finds what a call of a blocking command waits for; None for other commands.
+        has_payload: whether a node decodes a reply of `DUMP` in it for the log (`dumps.plain`).
         cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
-        is_cheap: whether a call without options is quick and has a short reply.
+        is_cheap: whether a call without the option `GET` is quick and has a short reply.
     """
 
     def __init__(  # noqa: PLR0913 - one for each trait
@@ -221,6 +222,7 @@ class Command(Definition):
         inspects: bool,
         is_push: bool,
         waits_for: FindDemand | None,
+        has_payload: bool,
     ) -> None:
         is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
         keys = keys or ("w" if is_write else "r")
@@ -236,6 +238,7 @@ class Command(Definition):
         self.returns = returns
         self.is_push = is_push
         self.waits_for = waits_for
+        self.has_payload = has_payload
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
@@ -358,6 +361,7 @@ class Family:
         inspects: bool = False,
         is_push: bool = False,
         waits_for: FindDemand | None = None,
+        has_payload: bool = False,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
@@ -382,6 +386,7 @@ class Family:
                 inspects=inspects,
                 is_push=is_push,
                 waits_for=waits_for,
+                has_payload=has_payload,
             )
             self.commands[command.name.upper().encode()] = command
             return run

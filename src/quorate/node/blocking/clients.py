@@ -183,7 +183,9 @@ class BlockedClients:
         connection = waiter.connection
         parsed = self._parser.parse(waiter.command, waiter.arguments, connection.state, 0)
         assert isinstance(parsed, Read)
-        read = Read(parsed.query, partial(self._take_result, waiter), parsed.may_take_long)
+        read = Read(
+            parsed.query, partial(self._take_result, waiter), may_take_long=parsed.may_take_long
+        )
         self._stop_waiting(connection, now)
         slot = connection.new_slot(read, size=REQUEST_BYTES, now=now)
         slot.read = read

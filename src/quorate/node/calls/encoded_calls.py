@@ -26,6 +26,7 @@ _QUICK_READ_BYTES: Final = 4096
 """A longer transaction of reads runs in slices."""
 
 _encoder: Final = msgspec.msgpack.Encoder()
+_encode_into: Final = _encoder.encode_into
 
 
 class EncodedCalls:
@@ -59,7 +60,7 @@ class EncodedCalls:
         """Adds a validated call."""
         self.count += 1
         if len(arguments) <= PART_ARGUMENTS:
-            _encoder.encode_into((database, arguments), self._encoded, -1)
+            _encode_into((database, arguments), self._encoded, -1)
         else:
             self._encoded += _encoder.encode((database, []))[:-1]
             _append_arguments(self._encoded, arguments)
@@ -67,7 +68,7 @@ class EncodedCalls:
         self.has_write |= command.is_write
         self._may_take_long |= command.may_take_long
         if len(self._cost_keys) < _MAX_COST_KEYS:
-            self._cost_keys += command.cost_keys(arguments)
+            self._cost_keys.extend(command.cost_keys(arguments))
         answered = self._answered.setdefault(database, [])
         if self._answered_count < MAX_MEASURED_KEYS:
             for key in answered_keys(command, arguments):
@@ -90,16 +91,11 @@ class EncodedCalls:
         encoded = self._transaction(user, watched)
         database = next(iter(self._answered), 0)
         arguments = [b"EXEC", *self._answered.get(database, [])]
-        query = TransactionQuery(
-            EMPTY_QUERY.command,
-            arguments,
-            database,
-            max_reply_bytes,
-            user,
-            touches,
-            transaction=encoded,
+        query = Query(
+            EMPTY_QUERY.command, arguments, database, max_reply_bytes, user, touches=touches
         )
-        return Read(query, may_take_long=self._may_take_long or len(encoded) > _QUICK_READ_BYTES)
+        may_take_long = self._may_take_long or len(encoded) > _QUICK_READ_BYTES
+        return Read(TransactionQuery(query, encoded), may_take_long=may_take_long)
 
     def _transaction(self, user: str, watched: list[Watched]) -> bytes:
         head = encode_request(LoggedTransaction(user, watched, []))[:-1]

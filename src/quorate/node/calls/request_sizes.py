@@ -11,7 +11,7 @@ REQUEST_BYTES: Final = 430
 It covers the reply slot, the deadline and the submission.
 """
 
-ANSWER_BYTES = 170
+ANSWER_BYTES: Final = 170
 """Measured memory of a reply that waits for earlier replies, without its own bytes."""
 
 MANY_ARGUMENTS: Final = 4_096

@@ -1,54 +1,66 @@
 """Parsed commands of clients: reads, writes, operations on sessions, relayed commands."""
 
 from collections.abc import Callable
-from typing import Any, ClassVar
+from typing import Any, Final
 
-import msgspec
+from mypy_extensions import mypyc_attr
 
 from quorate.codec.batch import Operation
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.protocol.replies import Reply
 
-EMPTY_QUERY = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
+EMPTY_QUERY: Final = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])
 """The query of a read that only has to be confirmed. It takes no time and needs no permission."""
 
 
-class Immediate(msgspec.Struct, frozen=True):
+class Immediate:
     """An encoded reply that this node gives alone, without the log."""
 
-    reply: bytes
+    def __init__(self, reply: bytes) -> None:
+        self.reply = reply
 
 
-class Push(msgspec.Struct, frozen=True):
+class Push:
     """The kind of a slot that keeps the place of pushes among the replies."""
 
 
-def _as_is(result: Reply) -> Reply:
-    return result
-
-
-class Read(msgspec.Struct, frozen=True, gc=False):
+@mypyc_attr(acyclic=True)
+class Read:
     """A linearizable read.
 
     Attributes:
-        query: what the state machine is asked.
-        reply: turns the machine's result into a reply.
+        query: what the state machine is asked: a `Query`, unless the machine is an embedded one.
+        to_reply: turns the machine's result into a reply; None if the result is the reply.
         may_take_long: whether it runs in slices.
     """
 
-    returned: ClassVar[None] = None
-    cost_keys: ClassVar[tuple[int, ...]] = ()
-    query: Query
-    reply: Callable[[Any], Reply] = _as_is
-    may_take_long: bool = False
+    __slots__ = ("cost_keys", "may_take_long", "query", "returned", "to_reply")
+
+    def __init__(
+        self,
+        query: Any,  # noqa: ANN401 - compiled code would refuse all but a `Query`
+        to_reply: Callable[[Any], Reply] | None = None,
+        *,
+        may_take_long: bool = False,
+    ) -> None:
+        self.query = query
+        self.to_reply = to_reply
+        self.may_take_long = may_take_long
+        self.returned: Query | None = None
+        self.cost_keys: tuple[int, ...] = ()
+
+    def reply(self, result: Reply) -> Reply:
+        """Returns the reply for the machine's result."""
+        return result if self.to_reply is None else self.to_reply(result)
 
 
-class ReadBeforeWrite(msgspec.Struct, frozen=True, gc=False):
+class ReadBeforeWrite:
     """A read that is answered right before the next write of its connection is applied."""
 
 
-class Write(msgspec.Struct, frozen=True, gc=False):
+@mypyc_attr(acyclic=True)
+class Write:
     """A write of a connection without a session.
 
     Attributes:
@@ -58,13 +70,18 @@ class Write(msgspec.Struct, frozen=True, gc=False):
         author: a query that runs right before this node applies it, and names its tracker.
     """
 
-    command: bytes
-    returned: Query | None = None
-    cost_keys: tuple[int, ...] = ()
-    author: Query | None = None
+    __slots__ = ("author", "command", "cost_keys", "returned")
+
+    def __init__(
+        self, command: bytes, returned: Query | None = None, cost_keys: tuple[int, ...] = ()
+    ) -> None:
+        self.command = command
+        self.returned = returned
+        self.cost_keys = cost_keys
+        self.author: Query | None = None
 
 
-class SessionOperation(msgspec.Struct, frozen=True, gc=False):
+class SessionOperation:
     """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
 
     Attributes:
@@ -75,14 +92,25 @@ class SessionOperation(msgspec.Struct, frozen=True, gc=False):
         cost_keys: identify the calls in it that may take long, for `SlowWrites`.
     """
 
-    operation: Operation
-    returned: Query | None = None
-    has_two_encodings: bool = False
-    batch_errors: dict[int, bytes] | None = None
-    cost_keys: tuple[int, ...] = ()
+    __slots__ = ("batch_errors", "cost_keys", "has_two_encodings", "operation", "returned")
+
+    def __init__(
+        self,
+        operation: Operation,
+        returned: Query | None = None,
+        *,
+        has_two_encodings: bool = False,
+        batch_errors: dict[int, bytes] | None = None,
+        cost_keys: tuple[int, ...] = (),
+    ) -> None:
+        self.operation = operation
+        self.returned = returned
+        self.has_two_encodings = has_two_encodings
+        self.batch_errors = batch_errors
+        self.cost_keys = cost_keys
 
 
-class RelayedCommand(msgspec.Struct, frozen=True, gc=False):
+class RelayedCommand:
     """A command that another member answers.
 
     Attributes:
@@ -91,11 +119,14 @@ class RelayedCommand(msgspec.Struct, frozen=True, gc=False):
         login: name and password of the client, if it has logged in.
     """
 
-    returned: ClassVar[None] = None
-    cost_keys: ClassVar[tuple[int, ...]] = ()
-    member: int
-    command: tuple[bytes, ...]
-    login: tuple[bytes, bytes] | None = None
+    def __init__(
+        self, member: int, command: tuple[bytes, ...], login: tuple[bytes, bytes] | None = None
+    ) -> None:
+        self.member = member
+        self.command = command
+        self.login = login
+        self.returned: Query | None = None
+        self.cost_keys: tuple[int, ...] = ()
 
 
 Request = Read | Write | SessionOperation | RelayedCommand

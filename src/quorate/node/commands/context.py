@@ -200,7 +200,8 @@ class NodeContext:
             CommandError: the call is wrong or refused.
         """
         arguments = self.arguments
-        result = command.run(self) if command.is_raw else command.run(self, *arguments[1:])
+        is_bare = command.is_raw or len(arguments) == 1
+        result = command.run(self) if is_bare else command.run(self, *arguments[1:])
         if Trait.AUDITED in command.traits_of(arguments):
             self.audit()
         return result

@@ -98,7 +98,7 @@ def once(context: NodeContext) -> SessionOperation:
     return SessionOperation(
         Submission(session, acked, seq, (encoded,), _owner(state)),
         returned,
-        state.login is not None and state.login.user == DEFAULT_ID,
+        has_two_encodings=state.login is not None and state.login.user == DEFAULT_ID,
         cost_keys=write.cost_keys,
     )
 

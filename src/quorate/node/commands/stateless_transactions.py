@@ -49,7 +49,7 @@ def _check_as(name: bytes, user: User, arguments: Arguments, _: Parser) -> None:
 def _read_as(name: bytes, context: NodeContext) -> Read:
     """Returns the read of an internal command, which also stands in for the call in ACL checks."""
     parser, arguments = context.parser, context.arguments
-    parser.check_sizes(parser.find(arguments), arguments)
+    parser.check_sizes(parser.find(arguments), arguments, context.size)
     return parser.read(INTERNAL.commands[name], arguments, context.state)
 
 
@@ -163,4 +163,4 @@ def _check_call(parser: Parser, call: Arguments, database: int | None) -> None:
     selects = bool(command.traits) and Trait.SELECTS in command.traits
     if selects and database is not None and call[1] != b"%d" % database:
         raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
-    parser.check_sizes(command, call)
+    parser.check_sizes(command, call, pending_bytes(call))

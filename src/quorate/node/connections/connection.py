@@ -18,23 +18,14 @@ from typing import Final
 from quorate.kv.table.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
 from quorate.node.calls.request_sizes import ANSWER_BYTES
-from quorate.node.calls.requests import (
-    Immediate,
-    Push,
-    Read,
-    ReadBeforeWrite,
-    RelayedCommand,
-    Request,
-    SessionOperation,
-    Write,
-)
+from quorate.node.calls.requests import Immediate, Push, Read, Request, Write
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.input import ConnectionInput
 from quorate.node.connections.memory import ClientMemory
+from quorate.node.connections.running import RequestKind, RunningRequests
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_reply import RespVersion
 
-RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
 KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
@@ -62,6 +53,7 @@ class ReplySlot:
         read: a confirmed read. The reply is computed when it can be sent, since replies
             take up memory.
         reply: the encoded reply, once it is known.
+        held: earlier replies that leave together with it; see `Connection.hold`.
         command: the first request's command; None if the latency is not measured.
         name: the first request's name in statistics, such as `get` or `client|id`.
         names: the name of each request in this slot; None while they are all equal.
@@ -74,6 +66,7 @@ class ReplySlot:
         "command",
         "connection",
         "deadline",
+        "held",
         "is_muted",
         "kind",
         "name",
@@ -98,6 +91,7 @@ class ReplySlot:
         self.requests = 1
         self.read: Read | None = None
         self.reply: bytes | None = None
+        self.held: bytes | None = None
         self.command: Definition | None = None
         self.name = ""
         self.names: list[str] | None = None
@@ -178,7 +172,10 @@ class Connection(ConnectionInput):
     __slots__ = (
         "_active",
         "_answers",
-        "_limits",
+        "_held",
+        "_max_output_bytes",
+        "_max_pending",
+        "_max_pending_bytes",
         "_memory",
         "_output",
         "_output_bytes",
@@ -186,6 +183,7 @@ class Connection(ConnectionInput):
         "_push_count",
         "_sendable_bytes",
         "_slots",
+        "_timeout_us",
         "answered_at",
         "backlog",
         "is_gone",
@@ -212,21 +210,24 @@ class Connection(ConnectionInput):
         self.answered_at = 0
         self.served_at: int | None = None
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
-        self.running: dict[RequestKind, int] = dict.fromkeys(
-            (Read, ReadBeforeWrite, Write, SessionOperation, RelayedCommand), 0
-        )
+        self.running = RunningRequests()
         self.written_bytes = 0
         self.reserved_bytes = 0
         self.pending_bytes = 0
         self.is_writable = True
         self.is_gone = False
-        self._limits = limits
+        # Compiled code reads its own attributes much faster than those of a struct.
+        self._max_output_bytes = limits.connection_output_bytes
+        self._max_pending = limits.connection_pending
+        self._max_pending_bytes = limits.connection_pending_bytes
+        self._timeout_us = limits.command_timeout_us
         self._memory = memory
         self._answers = answers
         self._active = active
         self._slots: deque[ReplySlot] = deque()
         self._pending = 0  # requests in all slots
         self._output: list[bytes] = []  # replies that can be sent
+        self._held: list[bytes] = []
         self._sendable_bytes = 0
         self._output_bytes = 0  # includes replies that wait for an earlier one
         self._push_count = 0
@@ -243,14 +244,13 @@ class Connection(ConnectionInput):
         if not self.is_writable or self.wait is not None:
             return True
         if self._output_bytes > 0 and (
-            self._output_bytes >= self._limits.connection_output_bytes
-            or self._memory.is_full_of_blocked_replies
+            self._output_bytes >= self._max_output_bytes or self._memory.is_full_of_blocked_replies
         ):
             return True
         return bool(self._slots) and (
-            self._pending >= self._limits.connection_pending
-            or self.pending_bytes >= self._limits.connection_pending_bytes
-            or self._memory.pending_bytes >= self._limits.node_pending_bytes
+            self._pending >= self._max_pending
+            or self.pending_bytes >= self._max_pending_bytes
+            or self._memory.is_full_of_requests
         )
 
     @property
@@ -261,7 +261,7 @@ class Connection(ConnectionInput):
         """
         if not self.is_writable:
             return 0
-        own = self._limits.connection_output_bytes - self._sendable_bytes
+        own = self._max_output_bytes - self._sendable_bytes
         return min(own, self._memory.room_for_replies)
 
     @property
@@ -312,7 +312,7 @@ class Connection(ConnectionInput):
     @property
     def is_running(self) -> bool:
         """Whether any request has begun and is not answered."""
-        return any(self.running.values())
+        return self.running.total > 0
 
     @property
     def can_progress(self) -> bool:
@@ -334,10 +334,10 @@ class Connection(ConnectionInput):
             return True  # the slot is its own
         running = self.running
         if isinstance(request, Write):
-            return not running[Read] and not running[SessionOperation]
+            return not running.reads and not running.operations
         if isinstance(request, Read):
-            return not running[Write] and not running[SessionOperation]
-        return not running[Write]
+            return not running.writes and not running.operations
+        return not running.writes
 
     def leading_reads(self) -> tuple[int, bool]:
         """Returns how many reads lead the backlog, and whether a write behind them may begin."""
@@ -349,17 +349,18 @@ class Connection(ConnectionInput):
 
     def new_slot(self, request: Request, *, size: int, now: int) -> ReplySlot:
         """Adds a slot for the reply to a request."""
-        slot = ReplySlot(self, type(request), size, now, now + self._limits.command_timeout_us)
+        slot = ReplySlot(self, type(request), size, now, now + self._timeout_us)
+        if self._held:
+            slot.held = self._take_held()
         self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += size
         self._memory.pending_bytes += size
         return slot
 
-    @property
-    def last_slot(self) -> ReplySlot | None:
-        """The newest slot; None if nothing is unanswered."""
-        return self._slots[-1] if self._slots else None
+    def is_last(self, slot: ReplySlot) -> bool:
+        """Whether the reply to the next request directly follows those of this slot."""
+        return bool(self._slots) and self._slots[-1] is slot and not self._held
 
     def enlarge(self, slot: ReplySlot, size: int) -> None:
         """Adds another request to a slot."""
@@ -371,7 +372,7 @@ class Connection(ConnectionInput):
 
     def begin(self, slot: ReplySlot) -> None:
         """Counts the request of this slot as running."""
-        self.running[slot.kind] += 1
+        self.running.add(slot.kind, 1)
 
     # ------------------------------------------------------------------ replies
 
@@ -381,7 +382,7 @@ class Connection(ConnectionInput):
         if slot.is_muted:
             slot.reply = b""
         self.pending_bytes -= slot.size
-        self.running[slot.kind] -= 1
+        self.running.add(slot.kind, -1)
         self._add_reply(len(slot.reply))
 
     def take_only_reply(self, slot: ReplySlot) -> bytes | None:
@@ -403,12 +404,14 @@ class Connection(ConnectionInput):
             return None
         reply = slot.reply
         assert reply is not None
-        self._slots.clear()
+        self._slots.pop()
         self._pending = 0
         self.pending_bytes -= slot.size
-        self.running[slot.kind] -= 1
-        self._memory.new_reply_bytes += len(reply)
+        self.running.add(slot.kind, -1)
         self._answers.add(slot, reply)
+        if slot.held is not None:
+            reply = slot.held + reply
+        self._memory.new_reply_bytes += len(reply)
         return reply
 
     @property
@@ -433,8 +436,31 @@ class Connection(ConnectionInput):
         """
         if self.state.muted_requests:
             return
-        self._add_reply(len(reply))
         self._answers.add_immediate(self, reply, name)
+        self.release_held()
+        self._add_answer(reply)
+
+    def hold(self, reply: bytes) -> None:
+        """Answers the current request with a short status that may wait for the next reply.
+
+        A transaction that arrives in one piece then gets all its replies in one piece, which saves
+        the node and the client a system call each. Call `release_held` when no request follows.
+        """
+        if not self.state.muted_requests:
+            self._held.append(reply)
+
+    def release_held(self) -> None:
+        """Lets the replies of `hold` leave without waiting for another one."""
+        if self._held:
+            self._add_answer(self._take_held())
+
+    def _take_held(self) -> bytes:
+        held = b"".join(self._held)
+        self._held.clear()
+        return held
+
+    def _add_answer(self, reply: bytes) -> None:
+        self._add_reply(len(reply))
         if not self._slots:
             self._output.append(reply)
             self._unblock(len(reply))
@@ -456,7 +482,10 @@ class Connection(ConnectionInput):
         self, reply: bytes, command: Definition, arguments: list[bytes], size: int, now: int
     ) -> None:
         """Answers a locally executed call, which the `Meter` times until the end of the turn."""
-        self.answer(reply, self.command_name)
+        if self.state.transactions.queue is None:
+            self.answer(reply, self.command_name)
+        else:
+            self.hold(reply)  # the `OK` of `MULTI`
         slot = ReplySlot(self, Immediate, 0, now, 0)
         slot.measure(command, arguments, size)
         self._answers.slots.append(slot)
@@ -487,6 +516,10 @@ class Connection(ConnectionInput):
             slot = slots.popleft()
             reply = slot.reply
             assert reply is not None
+            if slot.held is not None:
+                self._output.append(slot.held)
+                self._add_reply(len(slot.held))
+                size += len(slot.held)
             self._output.append(reply)
             size += len(reply)
             self._answers.add(slot, reply)

@@ -42,8 +42,8 @@ class ClientMemory:
     """
 
     def __init__(self, limits: NodeLimits) -> None:
-        self._limits = limits
         self.pushes = Pushes(limits)
+        self.set_limits(limits)
         self.pending_bytes = 0
         self.new_reply_bytes = 0
         self._reply_bytes = 0
@@ -58,6 +58,8 @@ class ClientMemory:
 
     def set_limits(self, limits: NodeLimits) -> None:
         self._limits = limits
+        self._max_reply_bytes = limits.node_output_bytes  # every request reads these two
+        self._max_pending_bytes = limits.node_pending_bytes
         self.pushes.set_limits(limits)
 
     @property
@@ -89,7 +91,7 @@ class ClientMemory:
         could leave no room for the earlier one, and everything would wait for ever.
         """
         taken = self._reply_bytes + self.new_reply_bytes - self._blocked_bytes
-        return self._limits.node_output_bytes - taken
+        return self._max_reply_bytes - taken
 
     @property
     def is_full_of_replies(self) -> bool:
@@ -99,7 +101,7 @@ class ClientMemory:
     @property
     def is_full_of_blocked_replies(self) -> bool:
         """Whether no reply should be made that may have to wait for an earlier one."""
-        return self._reply_bytes + self.new_reply_bytes >= self._limits.node_output_bytes
+        return self._reply_bytes + self.new_reply_bytes >= self._max_reply_bytes
 
     @property
     def has_room_next_turn(self) -> bool:
@@ -160,7 +162,7 @@ class ClientMemory:
     @property
     def is_full_of_requests(self) -> bool:
         """Whether connections with unanswered requests should begin no further ones."""
-        return self.pending_bytes >= self._limits.node_pending_bytes
+        return self.pending_bytes >= self._max_pending_bytes
 
     @property
     def max_request_bytes(self) -> int:

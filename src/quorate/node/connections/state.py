@@ -7,7 +7,6 @@ refused, until the client ends that state.
 """
 
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
-from quorate.kv.errors import CommandError
 from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.tracker import Tracker
 from quorate.node.connections.transactions import TransactionState
@@ -115,22 +114,6 @@ class ConnectionState:
     @property
     def user_name(self) -> bytes:
         return DEFAULT_NAME if self.login is None else self.login.name
-
-    def chosen_database(self, databases: int) -> int:
-        """Returns the number of the database. Refuses a command on keys while none is chosen.
-
-        Args:
-            databases: how many there are.
-        """
-        if self.database is None:
-            there = (
-                "is only database 0" if databases == 1 else f"are databases 0 to {databases - 1}"
-            )
-            raise CommandError(
-                f"no database is selected: there {there}, and another one was asked for. "
-                "Go on with SELECT 0 or RESET"
-            )
-        return self.database
 
 
 class AuthState:

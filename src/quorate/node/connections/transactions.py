@@ -8,6 +8,7 @@ Many clients report only the answer to `EXEC`, so that answer gives the reason.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import CommandError
@@ -22,13 +23,13 @@ from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string
 
-QUEUED = encode_simple_string("QUEUED")
+QUEUED: Final = encode_simple_string("QUEUED")
 WATCHED_BYTES = 300
 """Measured memory of a watched key, without its own bytes."""
 NOT_SUPPORTED = "transactions are not supported"
 ABORTED = "Transaction discarded because of previous errors"
 
-MANY_READ_ARGUMENTS = 1_000
+MANY_READ_ARGUMENTS: Final = 1_000
 """A read with more arguments may take long."""
 
 

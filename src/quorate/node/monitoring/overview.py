@@ -7,7 +7,8 @@ from typing import Protocol
 import msgspec
 
 from quorate.codec.origin import Origin, identity_reply
-from quorate.kv.query import Figures, Query
+from quorate.kv.figures import Figures
+from quorate.kv.query import Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.orders import OrderStamps

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from quorate.kv.query import Figures
+from quorate.kv.figures import Figures
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter

@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from quorate.kv.commands.dumps.plain import with_plain_value
-from quorate.kv.commands.dumps.restore import RESTORE
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.query import Query
@@ -46,6 +45,8 @@ class Parser:
         commands: the commands of that level, by name in capitals; read-only.
         large_limits: what clients may send beyond the limits of level 1; read-only.
         max_reply_bytes: the limit on the reply to a read; read-only.
+        max_request_bytes: the limit on the arguments of a request or transaction; read-only.
+        max_transaction_bytes: the limit on the memory of a transaction; read-only.
     """
 
     def __init__(self, table: CommandTable, limits: NodeLimits) -> None:
@@ -67,6 +68,8 @@ class Parser:
         )
         self._shortest_limit = min(limits.max_key_bytes, self._max_value_bytes)
         self.max_reply_bytes = limits.max_reply_bytes
+        self.max_request_bytes = limits.large_request.max_request_bytes
+        self.max_transaction_bytes = limits.transaction_bytes
         self.large_limits: LargeRequestLimits | None = None
         if level >= Since.LARGE_VALUES:
             self.large_limits = msgspec.structs.replace(
@@ -79,24 +82,29 @@ class Parser:
                 ),
             )
             # What one command has written, another one can read.
-            most = limits.large_request.max_request_bytes
-            self.max_reply_bytes = max(limits.max_reply_bytes, most)
+            self.max_reply_bytes = max(limits.max_reply_bytes, self.max_request_bytes)
 
     # ------------------------------------------------------------------ definitions
 
-    def find(self, arguments: Arguments) -> Definition:
-        """Returns the command that a call names, and converts the name to capitals in place.
-
-        Raises:
-            CommandError: the cluster has no such command, or the request was too large.
-        """
+    def look_up(self, arguments: Arguments) -> Definition | None:
+        """Returns the command that a call names, and converts its name to capitals in place."""
         command = self.commands.get(arguments[0])
         if command is None:
             name = arguments[0].upper()
             command = self.commands.get(name)
-            if command is None:
-                raise self._unknown(name, arguments)
-            arguments[0] = name
+            if command is not None:
+                arguments[0] = name
+        return command
+
+    def find(self, arguments: Arguments) -> Definition:
+        """Does what `look_up` does for a command that has to exist.
+
+        Raises:
+            CommandError: the cluster has no such command, or the request was too large.
+        """
+        command = self.look_up(arguments)
+        if command is None:
+            raise self._unknown(arguments[0].upper(), arguments)
         return command
 
     def find_checked(self, arguments: Arguments) -> Definition:
@@ -134,29 +142,24 @@ class Parser:
         is_plain = len(arguments) == command.syntax.plain_length
         if not is_plain:
             command.syntax.check_length(arguments)
-        database = state.database
-        if database is None:
-            database = self.database(state)
+        database = self.database(state)
+        is_cheap = command.is_cheap
         if not is_plain:
             if self.level < Since.LOGGED_COMMANDS and is_set_with_options(arguments):
                 raise CommandError("syntax error")
-            command.syntax_at(self.level).parse(arguments)
-        if size > self._shortest_limit:
-            self.check_sizes(command, arguments)
+            _, options = command.syntax_at(self.level).parse(arguments)
+            is_cheap = is_cheap and "GET" not in options
+        self.check_sizes(command, arguments, size)
         if not command.is_write:
-            query = Query(
-                command, arguments, database, self.max_reply_bytes, state.user, state.touches
-            )
-            return Read(
-                query, may_take_long=command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
-            )
-        if command is RESTORE:
+            may_take_long = command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
+            return Read(self._query(command, arguments, state), may_take_long=may_take_long)
+        if command.has_payload:
             arguments = self.decode_payload(arguments, state)
         if len(arguments) > UNFRAMED_ARGUMENTS:  # no session knows it by an earlier encoding
             encoded = encode_long_write(database, state.user, arguments)
         else:
             encoded = encode_write(command, arguments, database, state.user)
-        if is_plain and command.is_cheap:
+        if is_cheap:
             return Write(encoded)
         returned = estimate_of_write(command, arguments, database)
         return Write(encoded, returned, command.cost_keys(arguments))
@@ -178,15 +181,12 @@ class Parser:
 
     def read(self, command: Command, arguments: Arguments, state: ConnectionState) -> Read:
         """Returns the read for a call that has been validated."""
-        query = Query(
-            command,
-            arguments,
-            self.database(state),
-            self.max_reply_bytes,
-            state.user,
-            state.touches,
-        )
-        return Read(query, may_take_long=len(arguments) > MANY_READ_ARGUMENTS)
+        may_take_long = len(arguments) > MANY_READ_ARGUMENTS
+        return Read(self._query(command, arguments, state), may_take_long=may_take_long)
+
+    def _query(self, command: Command, arguments: Arguments, state: ConnectionState) -> Query:
+        database, limit = self.database(state), self.max_reply_bytes
+        return Query(command, arguments, database, limit, state.user, touches=state.touches)
 
     def demand(self, command: Command, arguments: Arguments) -> Demand | None:
         """Returns what a call that `parse` has accepted waits for; None if it never waits."""
@@ -197,10 +197,19 @@ class Parser:
 
     def database(self, state: ConnectionState) -> int:
         """Returns the database of a connection. Refuses a command on keys while none is chosen."""
-        return state.chosen_database(databases_at(self.level))
+        if state.database is not None:
+            return state.database
+        databases = databases_at(self.level)
+        there = "is only database 0" if databases == 1 else f"are databases 0 to {databases - 1}"
+        raise CommandError(
+            f"no database is selected: there {there}, and another one was asked for. "
+            "Go on with SELECT 0 or RESET"
+        )
 
-    def check_sizes(self, command: Definition, arguments: Arguments) -> None:
-        """Refuses a key or a value that is too long."""
+    def check_sizes(self, command: Definition, arguments: Arguments, size: int) -> None:
+        """Refuses a key or a value that is too long. No argument is longer than `size`."""
+        if size <= self._shortest_limit:
+            return
         longest = longest_argument(arguments)
         if longest <= self._shortest_limit:
             return

@@ -33,7 +33,7 @@ def check_queued(
         parser.database(state)
     check_length(parser, transactions.length + 1)
     check_memory(parser, transactions.size + size)
-    parser.check_sizes(command, arguments)
+    parser.check_sizes(command, arguments, size)
     if parser.level >= Since.LONG_TRANSACTIONS:
         added = size - (ARGUMENT_BYTES - FRAMING_BYTES) * len(arguments)
         watched = transactions.size - queue.size
@@ -48,8 +48,8 @@ def check_watched(parser: Parser, size: int) -> None:
 
 def check_length(parser: Parser, commands: int) -> None:
     """Refuses a transaction of too many commands."""
-    most = parser.limits.transaction_commands
-    if commands > most and parser.level < Since.LONG_TRANSACTIONS:
+    if parser.level < Since.LONG_TRANSACTIONS and commands > parser.limits.transaction_commands:
+        most = parser.limits.transaction_commands
         raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
 
 
@@ -57,8 +57,8 @@ def check_memory(parser: Parser, size: int) -> None:
     """Refuses a transaction that takes up too many bytes while it is executed."""
     if parser.level < Since.LONG_TRANSACTIONS:
         _check_encoded(parser, size)
-    elif size > parser.limits.transaction_bytes:
-        limit = parser.limits.transaction_bytes
+    elif size > parser.max_transaction_bytes:
+        limit = parser.max_transaction_bytes
         raise CommandError(f"transaction exceeds maximum allowed memory ({limit} bytes)")
 
 
@@ -67,7 +67,7 @@ def not_allowed() -> CommandError:
 
 
 def _check_encoded(parser: Parser, size: int) -> None:
-    limit = parser.limits.large_request.max_request_bytes
+    limit = parser.max_request_bytes
     if size > limit:
         raise CommandError(f"transaction exceeds maximum allowed size ({limit} bytes)")
 

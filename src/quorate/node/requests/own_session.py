@@ -13,6 +13,7 @@ more. Before that, repeating earlier writes may still execute it, in its place.
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from quorate.codec.batch import (
     OpenedSession,
@@ -31,7 +32,7 @@ from quorate.raft.configuration import NodeId
 from quorate.replica.outcomes import Completed
 from quorate.wire.resp_reply import RespVersion
 
-_MAX_SUBMISSION_BYTES = 1024 * 1024
+_MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
 _SIBLING_BIT = 1 << 62

@@ -6,10 +6,7 @@ in its connection's backlog. It ends with the outcome that the replica reports, 
 """
 
 from collections import OrderedDict
-from itertools import count
-from typing import Final
-
-import msgspec
+from typing import Any, Final
 
 from quorate.kv.query import Query
 from quorate.kv.work import TOO_MUCH_WORK
@@ -98,8 +95,8 @@ class PendingRequests:
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
-        self._new_reads: dict[int, Query | None] = {}
-        self._tickets = count(1)
+        self._new_reads: dict[int, Any] = {}  # each `Read.query`, or None
+        self._last_ticket = 0
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
         self._needs_commit_index = False
@@ -140,7 +137,7 @@ class PendingRequests:
     def add(self, connection: Connection, request: Request, *, size: int, now: int) -> ReplySlot:
         """Begins a request, or puts it into the backlog if it has to wait; returns its slot."""
         if request.cost_keys and self.slow_writes.are_negligible(request.cost_keys):
-            request = msgspec.structs.replace(request, cost_keys=())
+            request.cost_keys = ()
         before = self._joinable
         if before is not None and self._join(before, connection, request, size):
             return before.slot
@@ -160,6 +157,10 @@ class PendingRequests:
         """Begins a write of the node itself, as if from a client that has disconnected."""
         return self.add(self._no_client(), Write(command), size=0, now=now)
 
+    def _new_ticket(self) -> int:
+        self._last_ticket += 1
+        return self._last_ticket
+
     def _no_client(self) -> Connection:
         connection = Connection(NO_CLIENT, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
@@ -178,7 +179,7 @@ class PendingRequests:
 
     def request_read_index(self) -> int:
         """Begins a read that only brings the state up to date; returns its ticket."""
-        ticket = next(self._tickets)
+        ticket = self._new_ticket()
         self._new_reads[ticket] = None
         return ticket
 
@@ -197,8 +198,8 @@ class PendingRequests:
         if (
             not isinstance(request, Write)
             or request.cost_keys
-            or slot is not connection.last_slot
-            or request.author != before.author
+            or not connection.is_last(slot)
+            or not _are_same_author(request.author, before.author)
             or slot.is_muted != bool(connection.state.muted_requests)
             or slot.size + size > MAX_JOINED_BYTES
         ):
@@ -209,24 +210,23 @@ class PendingRequests:
         return True
 
     def _begin(self, request: Request, slot: ReplySlot) -> None:
-        slot.connection.running[slot.kind] += 1
-        if type(request) is Write:  # quicker than `match`, and every request passes here
+        slot.connection.begin(slot)
+        if isinstance(request, Write):
             slot.connection.written_bytes += len(request.command)
             self.unanswered[slot] = write = PendingWrite(slot, [request.command])
             self._own_session.add(write)
             self._joinable = write
             if request.author is not None:
                 self._reads_with_writes.add_author(write, request.author)
-        elif type(request) is Read:
-            ticket = next(self._tickets)
+        elif isinstance(request, Read):
+            ticket = self._new_ticket()
             self.unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
             self._new_reads[ticket] = request.query
-        elif type(request) is SessionOperation:
+        elif isinstance(request, SessionOperation):
             self.unanswered[slot] = pending = PendingOperation(slot, request)
             self._operations.add(pending)
         else:
-            assert isinstance(request, RelayedCommand)
-            ticket = next(self._tickets)
+            ticket = self._new_ticket()
             self.unanswered[slot] = PendingRelay(ticket)
             self._relays.add(ticket, request, slot)
 
@@ -308,7 +308,7 @@ class PendingRequests:
             assert isinstance(request, Read)
             slot.kind = ReadBeforeWrite
             connection.begin(slot)
-            pending = PendingRead(next(self._tickets), slot, request, size)
+            pending = PendingRead(self._new_ticket(), slot, request, size)
             self.unanswered[slot] = self._reads[pending.ticket] = pending
             reads.append(pending)
         request, slot = self._take_from_backlog(connection, now)
@@ -342,18 +342,18 @@ class PendingRequests:
         self._can_submit = can_submit and self.refusal is None
         if self._can_submit:
             for attempt, operation in self._own_session.take_submissions(now):
-                ticket = next(self._tickets)
+                ticket = self._new_ticket()
                 self._own_session.submitted(ticket, attempt)
                 self._reads_with_writes.submit(attempt.writes, attempt.session)
                 self._replica.submit(ticket, operation)
             for pending in self._operations.take_submissions(now):
-                ticket = next(self._tickets)
+                ticket = self._new_ticket()
                 self._operations.submitted(ticket, pending)
                 self._replica.submit(ticket, pending.operation)
         self._has_leader = can_submit
         if self._may_submit_node_writes:
             for attempt, operation in self.node_writes.session.take_submissions(now):
-                ticket = next(self._tickets)
+                ticket = self._new_ticket()
                 self.node_writes.session.submitted(ticket, attempt)
                 self._replica.submit(ticket, operation)
         return bool(reads)
@@ -474,7 +474,7 @@ class PendingRequests:
 
     def write_settled(self, connection: Connection) -> None:
         """Ensures that reads which ran with a write are answered soon after it."""
-        if connection.running[ReadBeforeWrite] and not connection.running[Write]:
+        if connection.running.reads_before_writes and not connection.running.writes:
             self._needs_commit_index = True
 
     def forget(self, connection: Connection) -> None:
@@ -529,3 +529,9 @@ class PendingRequests:
         timed_out = READ_UNAVAILABLE if slot.kind is Read else NOT_EXECUTED
         connection.refuse_first_of_backlog(refusal or timed_out)
         connection.activate()
+
+
+def _are_same_author(one: Query | None, other: Query | None) -> bool:
+    return one is other or (
+        one is not None and other is not None and one.arguments == other.arguments
+    )

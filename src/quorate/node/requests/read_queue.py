@@ -8,8 +8,6 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final
 
-from msgspec.structs import replace
-
 from quorate.kv.query import Query, is_too_long
 from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import Connection, ReplySlot
@@ -117,9 +115,11 @@ class ReadQueue:
         """Answers a quick read; returns False if it is a long one, because its reply is large."""
         query: object = read.query  # an embedded machine has queries of its own
         if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
-            result = self._replica.query(replace(query, max_reply_bytes=QUICK_REPLY_BYTES))
+            quick = query.copy()
+            quick.max_reply_bytes = QUICK_REPLY_BYTES
+            result = self._replica.query(quick)
             if is_too_long(result):
-                slot.read = Read(query, read.reply, may_take_long=True)
+                slot.read = Read(query, read.to_reply, may_take_long=True)
                 return False
         else:
             result = self._replica.query(read.query)

@@ -47,8 +47,9 @@ class SlowWrites:
 
     def add_run(self, cost_key: int, steps: int) -> None:
         """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
-        before = self._estimates.pop(cost_key, _SLOW_STEPS)
+        before = self._estimates.get(cost_key, _SLOW_STEPS)
         self._estimates[cost_key] = max(steps, before - before // _DECAY)
+        self._estimates.move_to_end(cost_key)
         if len(self._estimates) > MAX_ESTIMATES:
             self._estimates.popitem(last=False)
 

@@ -6,8 +6,6 @@ runs with a write, or in a script or transaction of the log. No mark reaches the
 node.
 """
 
-from msgspec.structs import replace
-
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
@@ -18,8 +16,10 @@ from quorate.node.connections.tracker import Tracker
 def marked(request: Request, command: Definition, tracker: Tracker) -> Request:
     """Returns the request with the id of its tracker, as far as the options need it."""
     reader = tracker.id if tracker.tracks_reads else 0
-    if isinstance(request, Read):
-        return replace(request, query=replace(request.query, reader=reader)) if reader else request
+    if isinstance(request, Read) and reader:
+        query: Query = request.query.copy()
+        query.reader = reader
+        return Read(query, request.to_reply, may_take_long=request.may_take_long)
     if not isinstance(request, Write):
         return request
     if isinstance(command, Command) and not command.is_scripting:
@@ -28,4 +28,6 @@ def marked(request: Request, command: Definition, tracker: Tracker) -> Request:
     if not reader and not writer:
         return request
     arguments = [b"AUTHOR", b"%d" % reader, b"%d" % writer]
-    return replace(request, author=Query(INTERNAL.commands[b"AUTHOR"], arguments))
+    write = Write(request.command, request.returned, request.cost_keys)
+    write.author = Query(INTERNAL.commands[b"AUTHOR"], arguments)
+    return write

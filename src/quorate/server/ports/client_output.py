@@ -95,12 +95,13 @@ class ClientOutput:
         replies.reverse()
         while replies:
             connection, data = replies.pop()
-            if connection not in self._clients:
+            client = self._clients.get(connection)
+            if client is None:
                 continue
-            delayed = self.delayed.get(connection)
+            delayed = self.delayed.get(connection) if self.delayed else None
             if delayed is None:
                 if len(data) <= LONG_REPLY_BYTES or monotonic_us() < until:
-                    self._clients[connection].send(data)
+                    client.send(data)
                     continue
                 delayed = self.delayed[connection] = _Delayed()
             delayed.replies.append(data)

@@ -51,6 +51,7 @@ def _bad_data() -> CommandError:
     "0 for none. IDLETIME and FREQ have no effect. Answers OK.",
     level=7,
     is_raw=True,
+    has_payload=True,
 )
 def restore(context: Context, key: bytes, ttl: bytes, kind: bytes, *rest: bytes) -> Reply:
     count = parse_integer(rest[0]) if rest else -1
@@ -74,9 +75,6 @@ def restore(context: Context, key: bytes, ttl: bytes, kind: bytes, *rest: bytes)
     database.set(key, value, deadline_ms)
     context.notify(EventClass.GENERIC, b"restore", key)
     return OK
-
-
-RESTORE: Final = RESTORING.commands[b"RESTORE"]
 
 
 def _parse_options(options: Sequence[bytes]) -> tuple[bool, bool]:

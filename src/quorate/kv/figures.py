@@ -1,0 +1,32 @@
+"""The numbers by which a node describes its data."""
+
+import msgspec
+
+from quorate.kv.data.script_store import ScriptFigures
+from quorate.kv.data.settings import ClusterSettings
+
+
+class Figures(msgspec.Struct, frozen=True):
+    """What the state machine holds at one time.
+
+    Attributes:
+        databases: by number: how many keys there are, how many expire, and their mean time to live
+            in milliseconds.
+        data_bytes: their computed memory.
+        settings: the settings of the cluster.
+        scripts: the stored scripts and libraries.
+        waiting_to_be_freed: how many large values and databases are removed and not yet freed.
+    """
+
+    databases: list[tuple[int, int, int]]
+    data_bytes: int
+    settings: ClusterSettings
+    scripts: ScriptFigures = ScriptFigures()
+    waiting_to_be_freed: int = 0
+
+    @property
+    def can_evict(self) -> bool:
+        """Whether the policy would find keys to evict at the limit."""
+        is_volatile = self.settings.eviction_policy.is_volatile
+        has_deadlines = any(expiring for _, expiring, _ in self.databases)
+        return self.settings.evicts and (has_deadlines or not is_volatile)
