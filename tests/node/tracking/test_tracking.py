@@ -233,7 +233,8 @@ def test_redirected_invalidation_waits_for_the_reply_with_the_old_value(cluster)
     target.send("HELLO 3")
     client = tracking(cluster, f"REDIRECT {target.id}")
     cluster.holds = lambda packet: isinstance(packet.message, ForwardAnswer)
-    assert client.send("MULTI", "GET k", "SET k 1", "EXEC") == [b"OK", b"QUEUED", b"QUEUED"]
+    assert client.send("MULTI", "GET k", "SET k 1") == [b"OK", b"QUEUED", b"QUEUED"]
+    assert client.send("EXEC") == []
     assert Caller(cluster, follower).send("GET k") == [b"1"]
     assert target.send() == []
     cluster.release()
