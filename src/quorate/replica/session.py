@@ -1,14 +1,15 @@
 """One session: which of its writes were executed, and the replies to them."""
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 import msgspec
 
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES
 
-_SESSION_BYTES = 32
-_REPLY_BYTES = 16
+SESSION_BYTES: Final = 32
+REPLY_BYTES: Final = 16
 """Approximate sizes in a snapshot, without the bytes of the replies."""
 
 
@@ -41,11 +42,6 @@ class Session(msgspec.Struct, array_like=True):
     def is_ordered(self) -> bool:
         return self.owner > 0
 
-    @property
-    def snapshot_bytes(self) -> int:
-        """Its approximate size in a snapshot."""
-        return _SESSION_BYTES + self.reply_bytes + _REPLY_BYTES * len(self.stored)
-
     def copy(self) -> "Session":
         """Returns a copy of the session as it is now. It shares the replies, which never change."""
         return msgspec.structs.replace(self, stored=self.stored.copy())
@@ -56,7 +52,7 @@ class Session(msgspec.Struct, array_like=True):
         size = 0
         for seq, (checksum, reply) in self.stored.items():
             stored[seq] = (checksum, reply)
-            size += _REPLY_BYTES + len(reply)
+            size += REPLY_BYTES + len(reply)
             if size >= SECTION_BYTES:
                 yield msgspec.structs.replace(self, stored=stored)
                 stored, size = {}, 0

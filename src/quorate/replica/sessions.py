@@ -31,7 +31,13 @@ from quorate.codec.batch import (
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
 from quorate.replica.failures import MEMORY_RESERVE, ApplyError, Interceptor, Place
-from quorate.replica.session import FrozenSessions, Session, SessionSection
+from quorate.replica.session import (
+    REPLY_BYTES,
+    SESSION_BYTES,
+    FrozenSessions,
+    Session,
+    SessionSection,
+)
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
@@ -335,14 +341,14 @@ class SessionTable:
         size = 0
         for session in frozen.values():
             assert session is not None
-            is_large = session.snapshot_bytes > SECTION_BYTES
+            is_large = _snapshot_bytes(session) > SECTION_BYTES
             # The copy of a large session is kept until its pieces are fetched. Each piece ends a
-            # section, because its `snapshot_bytes` is that of the whole session.
-            pieces = session.copy().pieces() if is_large else iter([session])
+            # section, because its `reply_bytes` is that of the whole session.
+            pieces = session.copy().pieces() if is_large else (session,)
             frozen[session.id] = None
             for piece in pieces:
                 sessions.append(piece)
-                size += piece.snapshot_bytes
+                size += _snapshot_bytes(piece)
                 if size >= SECTION_BYTES:
                     yield _encoder.encode(SessionSection(self._limits, sessions))
                     sessions, size = [], 0
@@ -383,6 +389,11 @@ class SessionTable:
             return False
         self._end(longest_idle)
         return True
+
+
+def _snapshot_bytes(session: Session) -> int:
+    """Returns the approximate size of a session in a snapshot."""
+    return SESSION_BYTES + session.reply_bytes + REPLY_BYTES * len(session.stored)
 
 
 def _execute(

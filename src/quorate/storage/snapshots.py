@@ -372,9 +372,10 @@ class Snapshots:
             self._previous.file.close()
         self._previous, self._newest = self._newest, _Complete(stored, file)
         self._newest_is_damaged = False
-        for named in named_snapshots(self._disk):
-            if named.name != _final_name(stored.metadata):
-                self._disk.remove(named.name)
+        newest_name = _final_name(stored.metadata)
+        for name in sorted(filter(_NAME.fullmatch, self._disk.names()), reverse=True):
+            if name != newest_name:
+                self._disk.remove(name)
         return stored
 
 

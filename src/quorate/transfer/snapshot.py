@@ -20,7 +20,7 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.formats.snapshot import Section, is_string_part, kind_of
+from quorate.kv.formats.section import Section, is_string_part, kind_of
 from quorate.kv.old_levels import level1
 from quorate.protocol.levels import Since
 from quorate.protocol.stream_ids import MIN_ID

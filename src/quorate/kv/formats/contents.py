@@ -11,7 +11,7 @@ from hashlib import blake2b
 import msgspec
 
 from quorate.kv.data.values import Changes
-from quorate.kv.formats.snapshot import decode_section
+from quorate.kv.formats.section import decode_section
 
 _HASH_BYTES = 16
 _ITEMS_PER_STEP = 512

@@ -2,7 +2,8 @@
 
 import hashlib
 from collections.abc import Iterator
-from typing import Any
+from itertools import chain
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -16,72 +17,30 @@ from quorate.kv.data.packing import Packed, unpack, with_deadline
 from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.set_value import Set
-from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import Changes, String, encodable
 from quorate.kv.errors import MalformedError
+from quorate.kv.formats.section import (
+    END_OF_STRING,
+    MORE_OF_STRING,
+    Section,
+    decode_section,
+    is_string_part,
+    kind_of,
+)
 from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
 from quorate.kv.long_strings import frozen
 
-SECTION_BYTES = 64 * 1024
+SECTION_BYTES: Final = 64 * 1024
 """A section ends with the value that reaches this."""
 
-STRING_PART_BYTES = 1024 * 1024
+STRING_PART_BYTES: Final = 1024 * 1024
 """From level 7 on a longer string is cut into parts, so that no section is a copy of all of it."""
 
-_MORE_OF_STRING, _END_OF_STRING = -1, -2
-"""Each part of a string is a list of one of these tags and its bytes."""
-
-_ITEM_BYTES = 12
+_ITEM_BYTES: Final = 12
 """About how many bytes an item takes in a section beside its key and value."""
 
-_Item = tuple[bytes, bytes | dict[bytes, bytes] | list[Any], int]
-"""Key, a string or a part of one or of a collection, and deadline or 0. Parts follow each other."""
-
-_KINDS: dict[int, type[Collection]] = {
-    List.tag: List,
-    Set.tag: Set,
-    SortedSet.tag: SortedSet,
-    Stream.tag: Stream,
-}
-
-
-class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A part of a snapshot. Each snapshot has at least one.
-
-    Attributes:
-        max_value_bytes: the longest value of the keyspace.
-        time_ms: the time by which keys expire.
-        database: the number of the database that holds the items.
-        items: in the order of their hashes.
-        changes: when the keys changed; only in the last section of each database.
-        users: in a section of their own, if they have ever changed.
-        max_memory: in a section of its own, if there is a limit.
-        script: a script or a library, each in a section of its own.
-        settings: the other settings, in a section of their own, if they differ from the defaults.
-        subscribers: a part of the table of subscribers, in a section of its own.
-        marks: a part of the marks, each in a section of its own behind the settings.
-    """
-
-    max_value_bytes: int
-    time_ms: int
-    database: int
-    items: list[_Item]
-    changes: Changes | None = None
-    users: Users | None = None
-    max_memory: int = 0
-    script: SavedScript | Library | None = None
-    settings: ClusterSettings | None = None
-    subscribers: SavedRows | None = None
-    marks: MarksPart | None = None
-
-
-_NO_CHANGES = Changes()
-_encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(Section)
+_NO_CHANGES: Final = Changes()
+_encoder: Final = msgspec.msgpack.Encoder()
 
 
 def _changed_settings(keyspace: Keyspace) -> ClusterSettings | None:
@@ -98,81 +57,83 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         if number == 0 or not database.is_unused or database.changes != _NO_CHANGES
     ]
     head = (keyspace.max_value_bytes, keyspace.clock.now_ms)
-    max_memory = keyspace.max_memory
-    settings = _changed_settings(keyspace)
-    marks = keyspace.marks.saved()
-    scripts = keyspace.scripts.saved()
-    subscribers = saved_rows(keyspace)
+    rest = _sections_without_keys(
+        head,
+        users,
+        max_memory=keyspace.max_memory,
+        settings=_changed_settings(keyspace),
+        marks=keyspace.marks.saved(),
+        scripts=keyspace.scripts.saved(),
+        subscribers=saved_rows(keyspace),
+    )
+    return chain(rest, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
-    def sections() -> Iterator[bytes]:
-        if users.index:
-            yield _encoder.encode((*head, 0, [], None, users))
-        if max_memory:
-            yield _encoder.encode((*head, 0, [], None, None, max_memory))
-        if settings is not None:
-            yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
-        for part in marks:
-            yield _encoder.encode(Section(*head, 0, [], marks=part))
-        for script in scripts:
-            yield _encoder.encode((*head, 0, [], None, None, 0, script))
-        for rows in subscribers:
-            yield _encoder.encode(Section(*head, 0, [], subscribers=rows))
-        for database, walk, changes in walks:
-            items: list[object] = []
-            size = 0
-            for item, item_bytes in _parts(walk, cuts_strings=cuts_strings):
-                items.append(item)
-                size += item_bytes
-                del item
-                if size >= SECTION_BYTES:
-                    section = _encoder.encode((*head, database, items))
-                    items.clear()  # so that values can grow before the next section
-                    size = 0
-                    yield section
-            # Database 0 always has a section, which carries the limit and the time.
-            if items or changes.of_all or changes.of_some or database == 0:
-                section = _encoder.encode((*head, database, items, changes))
-                items.clear()
+
+def _sections_without_keys(
+    head: tuple[int, int],
+    users: Users,
+    *,
+    max_memory: int,
+    settings: ClusterSettings | None,
+    marks: Iterator[MarksPart],
+    scripts: list[SavedScript | Library],
+    subscribers: Iterator[SavedRows],
+) -> Iterator[bytes]:
+    if users.index:
+        yield _encoder.encode((*head, 0, [], None, users))
+    if max_memory:
+        yield _encoder.encode((*head, 0, [], None, None, max_memory))
+    if settings is not None:
+        yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
+    for part in marks:
+        yield _encoder.encode(Section(*head, 0, [], marks=part))
+    for script in scripts:
+        yield _encoder.encode((*head, 0, [], None, None, 0, script))
+    for rows in subscribers:
+        yield _encoder.encode(Section(*head, 0, [], subscribers=rows))
+
+
+def _sections_with_keys(
+    head: tuple[int, int], walks: list[tuple[int, DatabaseWalk, Changes]], *, cuts_strings: bool
+) -> Iterator[bytes]:
+    for database, walk, changes in walks:
+        items: list[object] = []
+        size = 0
+        for item_bytes in _add_items(items, walk, cuts_strings=cuts_strings):
+            size += item_bytes
+            if size >= SECTION_BYTES:
+                section = _encoder.encode((*head, database, items))
+                items.clear()  # so that values can grow before the next section
+                size = 0
                 yield section
+        # Database 0 always has a section, which carries the limit and the time.
+        if items or changes.of_all or changes.of_some or database == 0:
+            section = _encoder.encode((*head, database, items, changes))
+            items.clear()
+            yield section
 
-    return sections()
 
-
-def _parts(walk: DatabaseWalk, *, cuts_strings: bool) -> Iterator[tuple[object, int]]:
-    """Yields items as they are encoded, with their sizes in bytes."""
+def _add_items(items: list[object], walk: DatabaseWalk, *, cuts_strings: bool) -> Iterator[int]:
+    """Adds one item at a time, as it is encoded, and yields its size in bytes."""
     for some in walk:
         for key, value, deadline_ms in some:
             size = len(key) + _ITEM_BYTES
-            if cuts_strings and isinstance(value, String) and len(value) > STRING_PART_BYTES:
+            if isinstance(value, Packed):
+                items.append((key, msgspec.Raw(value.data), deadline_ms))
+                yield size + len(value.data)
+            elif not isinstance(value, String):
+                for part, part_bytes in value:
+                    items.append((key, part, deadline_ms))
+                    yield size + part_bytes
+            elif cuts_strings and len(value) > STRING_PART_BYTES:
                 for start in range(0, len(value), STRING_PART_BYTES):
                     end = start + STRING_PART_BYTES
-                    tag = _MORE_OF_STRING if end < len(value) else _END_OF_STRING
-                    yield (key, [tag, value[start:end]], deadline_ms), size + STRING_PART_BYTES
-            elif isinstance(value, String):
-                yield (key, encodable(value), deadline_ms), size + len(value)
-            elif isinstance(value, Packed):
-                yield (key, msgspec.Raw(value.data), deadline_ms), size + len(value.data)
+                    tag = MORE_OF_STRING if end < len(value) else END_OF_STRING
+                    items.append((key, [tag, value[start:end]], deadline_ms))
+                    yield size + STRING_PART_BYTES
             else:
-                for part, part_bytes in value:
-                    yield (key, part, deadline_ms), size + part_bytes
-
-
-def kind_of(part: object) -> type[Collection]:
-    """Returns the kind of the collection whose first part this is."""
-    tag = part[0] if isinstance(part, list) and part else None
-    return _KINDS.get(tag, Hash) if isinstance(tag, int) else Hash
-
-
-def is_string_part(part: object) -> bool:
-    """Whether this is a part of a long string; its second element has the bytes."""
-    if not isinstance(part, list) or len(part) != 2:
-        return False
-    return part[0] in (_MORE_OF_STRING, _END_OF_STRING) and isinstance(part[1], bytes)
-
-
-def decode_section(section: bytes) -> Section:
-    """Decodes a section that `snapshot` has returned."""
-    return _decoder.decode(section)
+                items.append((key, encodable(value), deadline_ms))
+                yield size + len(value)
 
 
 def restore(section: bytes, keyspace: Keyspace) -> Users | None:
@@ -222,7 +183,7 @@ def _restore_string_part(database: Database, key: bytes, part: list[Any], deadli
     if isinstance(database.get(key), Collection):
         raise MalformedError("a part of a string follows one of a collection")
     database.append(key, part[1])
-    if part[0] == _END_OF_STRING:
+    if part[0] == END_OF_STRING:
         whole = database.get(key)
         assert isinstance(whole, String)
         # Only now: with a deadline that has passed, the key would be gone before its next part.
