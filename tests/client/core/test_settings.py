@@ -1,3 +1,4 @@
+import math
 import random
 
 import msgspec
@@ -11,6 +12,13 @@ from quorate.client.core.settings import ClerkSettings
 def test_numbers_must_be_positive(name):
     with pytest.raises(ValueError, match=name):
         msgspec.convert({name: 0}, ClerkSettings)
+
+
+def test_floats_become_integers():
+    settings = ClerkSettings(connect_timeout_us=2e6, reply_timeout_us=math.inf)
+    assert type(settings.connect_timeout_us) is type(settings.reply_timeout_us) is int
+    assert settings.connect_timeout_us == 2_000_000
+    assert settings.reply_timeout_us > 10 * 365 * 86_400 * 1_000_000
 
 
 def test_backoff_bounds_are_in_order():

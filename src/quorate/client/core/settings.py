@@ -2,6 +2,9 @@
 
 import msgspec
 
+_MOST = 10**15
+"""Stands for larger numbers and for infinity. As a time it is over 30 years."""
+
 
 class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limits and timeouts of a `Clerk` or `AsyncClerk`. The defaults suit almost every program.
@@ -47,9 +50,14 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     learns_servers: bool = True
 
     def __post_init__(self) -> None:
+        # The compiled core takes only the annotated types, but programs write `5e6` too.
         for name in self.__struct_fields__:
-            if name != "learns_servers" and getattr(self, name) < 1:
-                raise ValueError(f"{name} must be at least 1; got {getattr(self, name)}")
+            if name == "learns_servers":
+                msgspec.structs.force_setattr(self, name, bool(self.learns_servers))
+            elif (number := getattr(self, name)) >= 1:
+                msgspec.structs.force_setattr(self, name, int(min(number, _MOST)))
+            else:
+                raise ValueError(f"{name} must be at least 1; got {number}")
         if self.backoff_max_us < self.backoff_min_us:
             raise ValueError(
                 "backoff_max_us must not be below backoff_min_us; "

@@ -227,7 +227,7 @@ class ClerkCore:
             self._connections.deadline(has_work=self._has_work),
             self._writes.resume_at,
         )
-        return min((time for time in times if time is not None), default=None)
+        return min([time for time in times if time is not None], default=None)
 
     def wake(self, now: int) -> None:
         """Handles the timeouts that are due. Report received replies before calling this."""
