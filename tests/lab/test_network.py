@@ -15,7 +15,10 @@ class Junk:
         self.tasks = tasks
         self.log = []
 
-    async def handle(self, method, arguments):
+    def handle(self, method, arguments):
+        return self.tasks.spawn(self.execute(method, arguments))
+
+    async def execute(self, method, arguments):
         self.log.append(arguments)
         match method:
             case "Handler1":

@@ -22,27 +22,28 @@ so that servers share no objects. In virtual time the `costs` are added to these
 
 import random
 from collections import deque
-from collections.abc import Coroutine, Mapping
-from typing import Any, Protocol
+from collections.abc import Mapping
+from functools import partial
+from typing import Final, Protocol
 
 from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.simulator.machines.scheduler import Trace
 from quorate.testing.simulator.machines.tasks import Future, Tasks
 
-MILLISECOND_US = 1_000
-LOSS = 0.1
+MILLISECOND_US: Final = 1_000
+LOSS: Final = 0.1
 """The probability that an unreliable network loses a request, and also that it loses a reply."""
-DELAYED_REPLIES = 600 / 900
+DELAYED_REPLIES: Final = 600 / 900
 """The probability that a reordering network delays a reply."""
-CHECK_US = 100 * MILLISECOND_US
+CHECK_US: Final = 100 * MILLISECOND_US
 """How often a call checks, while its handler runs, whether the server still exists."""
 
 
 class RpcService(Protocol):
     """Remote methods under one name."""
 
-    def handle(self, method: str, arguments: bytes) -> Coroutine[Any, Any, bytes]:
-        """Executes a method, for as long as it takes.
+    def handle(self, method: str, arguments: bytes) -> Future[bytes]:
+        """Begins to execute a method, which may take any time; returns its future reply.
 
         Args:
             method: the part after the service's name, as in `Raft.RequestVote`.
@@ -64,7 +65,7 @@ class LabServer:
         self.busy_until = 0
         self._services = services
 
-    def handle(self, method: str, arguments: bytes) -> Coroutine[Any, Any, bytes]:
+    def handle(self, method: str, arguments: bytes) -> Future[bytes]:
         """Executes `RpcService.Method`."""
         service, _, name = method.rpartition(".")
         return self._services[service].handle(name, arguments)
@@ -214,19 +215,6 @@ class LabNetwork:
 class _RemoteCall:
     """One call that has a server, up to its result."""
 
-    __slots__ = (
-        "_arguments",
-        "_end",
-        "_method",
-        "_network",
-        "_reliable",
-        "_reordering",
-        "_reply",
-        "_result",
-        "_server",
-        "is_over",
-    )
-
     def __init__(
         self,
         network: LabNetwork,
@@ -270,20 +258,18 @@ class _RemoteCall:
 
     def _begin(self) -> None:
         self._server.count += 1
-        self._network.tasks.spawn(self._handle())
         self._network.watch(self)
-
-    async def _handle(self) -> None:
-        reply = await self._server.handle(self._method, self._arguments)
-        if not self.is_over:
-            self._handled(reply)
+        reply = self._server.handle(self._method, self._arguments)
+        reply.when_done(partial(self._network.tasks.soon, partial(self._handled, reply)))
 
     def fail_if_gone(self) -> None:
         """Fails the call if its server cannot reply any more."""
         if not self.is_over and self._network.is_gone(self._end, self._server):
             self._fail()
 
-    def _handled(self, reply: bytes) -> None:
+    def _handled(self, reply: Future[bytes]) -> None:
+        if self.is_over:
+            return
         network = self._network
         self.is_over = True
         if network.is_gone(self._end, self._server):
@@ -296,7 +282,7 @@ class _RemoteCall:
         if self._reordering and network.rng.random() < DELAYED_REPLIES:
             longest = 1 + network.rng.randrange(2000)
             delay += (200 + network.rng.randrange(longest)) * MILLISECOND_US
-        self._reply = reply
+        self._reply = reply.value
         network.scheduler.after(delay, self._deliver)
 
     def _deliver(self) -> None:

@@ -9,6 +9,7 @@ those of an old term. Their calls end after a timeout with an empty reply, which
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Final
 
 from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.configuration import NodeId
@@ -26,19 +27,21 @@ from quorate.raft.ready import Envelope
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.simulator.machines.tasks import Future, Tasks
 
-_Answer = (
-    PreVoteAnswer
-    | RequestVoteAnswer
-    | AppendEntriesAnswer
-    | SnapshotNeeded
-    | InstallSnapshotAnswer
-    | ReadIndexAnswer
-    | ForwardAnswer
+_ANSWERS: Final = frozenset(
+    (
+        PreVoteAnswer,
+        RequestVoteAnswer,
+        AppendEntriesAnswer,
+        SnapshotNeeded,
+        InstallSnapshotAnswer,
+        ReadIndexAnswer,
+        ForwardAnswer,
+    )
 )
-MAX_REPORTED_FAILURES = 2
+MAX_REPORTED_FAILURES: Final = 2
 """How many failures in a row are reported. After more, the server is probably unreachable."""
-_NO_ANSWER = b""
-_UNANSWERED_US = 2_000_000
+_NO_ANSWER: Final = b""
+_UNANSWERED_US: Final = 2_000_000
 """After this time a request is not answered any more."""
 
 
@@ -85,7 +88,7 @@ class PeerCalls:
         """Sends a request as a call, or an answer as the reply to one."""
         message = envelope.message
         data = encode_message(message)
-        if isinstance(message, _Answer):
+        if type(message) in _ANSWERS:
             call = self._open.pop((envelope.to, message.id), None)
             if call is not None:
                 call.set(data)
@@ -102,18 +105,19 @@ class PeerCalls:
         for call in calls.values():
             call.set(_NO_ANSWER)
 
-    async def handle(self, method: str, arguments: bytes) -> bytes:
-        """Receives a request, and waits for its answer."""
+    def handle(self, method: str, arguments: bytes) -> Future[bytes]:
+        """Receives a request; returns its future answer."""
+        call: Future[bytes] = Future()
         if self._is_closed:
-            return _NO_ANSWER
+            call.set(_NO_ANSWER)
+            return call
         self.received[method] += 1
         self._end_expired_calls()
         sender, message = node_id(arguments[0]), decode_message(arguments[1:])
-        call: Future[bytes] = Future()
         self._open[sender, message.id] = call
         self._expiries.append((self._tasks.now + _UNANSWERED_US, sender, message.id))
         self._receive(sender, message)
-        return await call
+        return call
 
     def _replied(self, sender: NodeId, reply: Future[bytes | None]) -> None:
         if self._is_closed:

@@ -17,13 +17,8 @@ from quorate.storage.errors import DiskFailedError
 from quorate.storage.snapshot_file import read_metadata
 from quorate.storage.snapshots import OWN, RECEIVED, named_snapshots, snapshot_name
 
-
-class _Content(msgspec.Struct, frozen=True, array_like=True):
-    """A file: its bytes without trailing zeros, and its size with them."""
-
-    data: bytes
-    size: int
-
+_Content = tuple[bytes, int]
+"""A file: its bytes without trailing zeros, and its size with them."""
 
 _encode_files = msgspec.msgpack.Encoder().encode
 _decode_files = msgspec.msgpack.Decoder(dict[str, _Content]).decode
@@ -40,8 +35,8 @@ class Persister:
     def __init__(self, raft_state: bytes = b"", snapshot: bytes = b"") -> None:
         self._files: dict[str, bytearray] = {}
         if raft_state:
-            for name, content in _decode_files(raft_state).items():
-                self._files[name] = bytearray(content.data.ljust(content.size, b"\0"))
+            for name, (data, size) in _decode_files(raft_state).items():
+                self._files[name] = bytearray(data.ljust(size, b"\0"))
         if snapshot:
             file = PersisterFile(bytearray(snapshot))
             covered = read_metadata(file, "the snapshot")
@@ -54,10 +49,10 @@ class Persister:
         """Returns all files but snapshots and unfinished snapshots; empty if nothing was saved."""
         if not self._files:
             return b""
-        snapshots = {OWN, RECEIVED, *(each.name for each in named_snapshots(self))}
+        snapshots = {OWN, RECEIVED, *[each.name for each in named_snapshots(self)]}
         return _encode_files(
             {
-                name: _Content(bytes(self._files[name]).rstrip(b"\0"), len(self._files[name]))
+                name: (bytes(self._files[name]).rstrip(b"\0"), len(self._files[name]))
                 for name in self.names()
                 if name not in snapshots
             }
@@ -136,7 +131,8 @@ class PersisterFile:
         return bytes(self._data[offset : offset + length])
 
     def write_at(self, offset: int, data: bytes) -> None:
-        self._data.extend(bytes(max(0, offset - len(self._data))))
+        if offset > len(self._data):
+            self.preallocate(offset)
         self._data[offset : offset + len(data)] = data
 
     def truncate(self, size: int) -> None:

@@ -12,7 +12,7 @@ import random
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.link import IDENTITY_QUERY, LEADER_QUERY
@@ -23,7 +23,7 @@ from quorate.client.core.settings import ClerkSettings
 from quorate.codec.origin import Origin, identity_reply
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.simulator.machines.tasks import Future, Tasks
-from quorate.wire.resp_client import ReplyParser, encode_commands
+from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_reply import encode_null, encode_reply
 
 SETTINGS = ClerkSettings(
@@ -34,6 +34,8 @@ SETTINGS = ClerkSettings(
     backoff_max_us=20_000,
     learns_servers=False,
 )
+_LEADER_REQUEST: Final = LEADER_QUERY.arguments()
+_IDENTITY_REQUEST: Final = IDENTITY_QUERY.arguments()
 _LEADER_UNKNOWN: Future[bytes | None] = Future()
 _LEADER_UNKNOWN.set(encode_null(2))
 _ONLY_CLUSTER: Future[bytes | None] = Future()
@@ -61,6 +63,7 @@ class LabClerk:
         self._connection = 0
         self._end: ClientEnd | None = None
         self._calls: deque[Future[bytes | None]] = deque()
+        self._parser = ReplyParser()
         self._timer: int | None = None
 
     # ------------------------------------------------------------------ the course's interface
@@ -108,12 +111,12 @@ class LabClerk:
 
     def _send(self, request: Arguments) -> None:
         assert self._end is not None
-        if request == LEADER_QUERY.arguments():
+        if request == _LEADER_REQUEST:
             call = _LEADER_UNKNOWN
-        elif request == IDENTITY_QUERY.arguments():
+        elif request == _IDENTITY_REQUEST:
             call = _ONLY_CLUSTER
         else:
-            call = self._end.start_call("KVServer.Call", encode_commands([request]))
+            call = self._end.start_call("KVServer.Call", encode_command(*request))
         self._calls.append(call)
         call.when_done(partial(self._call_ended, self._connection))
 
@@ -127,7 +130,7 @@ class LabClerk:
                 self._calls.clear()
                 self._core.connection_lost(connection, self._tasks.now)
                 break
-            (reply,) = ReplyParser().receive(data)
+            (reply,) = self._parser.receive(data)
             self._core.received(connection, reply, self._tasks.now)
         self._run_core()
 

@@ -3,12 +3,14 @@
 Gateway, replica, Raft core and store are those of production, and the driver is the simulator's.
 The lab adds its network, its persister, and the time that each step takes. Servers call each
 other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP command, and the
-reply has the bytes of the node's reply. Each such call has its own connection to the node.
+reply has the bytes of the node's reply. Each call under way has a connection to the node for
+itself, which later calls use again.
 """
 
 import random
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 
@@ -52,25 +54,43 @@ WHOLE_LOG_SEGMENT_SIZE = 64 * 1024
 OTHER_SAVED_BYTES = 350
 """Approximate saved bytes besides live entries: the node's identity and the segments' headers."""
 
-_CALL_ENDED = b""
+_CALL_ENDED: Final = b""
 
 
 class _CallSocket:
-    """The connection of one call, which ends with its reply."""
+    """A connection to the node that carries one call at a time.
 
-    def __init__(self, driver: MemoryDriver) -> None:
-        self.reply: Future[bytes] = Future()
-        self.connection = driver.open_connection(self)
+    Args:
+        driver: accepts the connection.
+        idle: the sockets without a call, to which this one adds itself after each reply.
+    """
+
+    def __init__(self, driver: MemoryDriver, idle: list["_CallSocket"]) -> None:
         self._driver = driver
+        self._idle = idle
+        self._reply: Future[bytes] | None = None
+        self._connection = driver.open_connection(self)
+
+    def call(self, request: bytes, now: int) -> Future[bytes]:
+        reply: Future[bytes] = Future()
+        self._reply = reply
+        self._driver.node.gateway.clients.client_data(self._connection, request, now)
+        return reply
 
     def send_to_client(self, data: bytes) -> None:
-        self._driver.close_connection(self.connection)
-        self.reply.set(data)
+        reply, self._reply = self._reply, None
+        assert reply is not None, "a reply leaves in one piece"
+        self._idle.append(self)
+        reply.set(data)
 
     def close(self) -> None:
-        self.send_to_client(_CALL_ENDED)
+        if self._reply is not None:
+            self.send_to_client(_CALL_ENDED)
+        self._idle.remove(self)
+        self._driver.close_connection(self._connection)
 
-    close_when_sent = close
+    def close_when_sent(self) -> None:
+        self.close()
 
 
 class KvServer:
@@ -109,6 +129,7 @@ class KvServer:
         self._commands_since_turn = 0
         self._commands_since_write = 0
         self._is_dead = False
+        self._idle_sockets: list[_CallSocket] = []
         keeps_whole_log = settings.snapshots.max_raft_state == NEVER
         segment_size = WHOLE_LOG_SEGMENT_SIZE if keeps_whole_log else SEGMENT_SIZE
         clock = ServerClock(tasks.scheduler, start=tasks.now)
@@ -137,20 +158,23 @@ class KvServer:
         for socket in list(self._driver.sockets.values()):
             socket.close()
 
-    async def handle(self, _method: str, arguments: bytes) -> bytes:
+    def handle(self, _method: str, arguments: bytes) -> Future[bytes]:
         """Executes a RESP command (`KVServer.Call`). The reply is empty if the server is killed."""
         if self._is_dead:
-            return _CALL_ENDED
-        call = _CallSocket(self._driver)
-        self.node.gateway.clients.client_data(call.connection, arguments, self._tasks.now)
+            ended: Future[bytes] = Future()
+            ended.set(_CALL_ENDED)
+            return ended
+        idle = self._idle_sockets
+        socket = idle.pop() if idle else _CallSocket(self._driver, idle)
+        reply = socket.call(arguments, self._tasks.now)
         self._commands_since_turn += 1
         self._schedule_turn()
-        return await call.reply
+        return reply
 
     # ------------------------------------------------------------------ when the driver runs
 
     def _receive(self, sender: NodeId, message: PeerMessage) -> None:
-        if isinstance(message, Forward):
+        if type(message) is Forward:
             self._commands_since_turn += len(decode_batch(message.data))
         if self.node.replica.receive(sender, message, self._tasks.now):
             self._schedule_turn()
@@ -174,14 +198,18 @@ class KvServer:
     def _turn(self) -> None:
         """Runs a turn, unless a write is under way."""
         self._turn_is_due = False
-        driver = self._driver
-        if self._is_dead or driver.write is not None:
+        if self._is_dead or self._driver.write is not None:
             return
+        driver = self._driver
         while driver.run_urgent():
             if self._use_disk():
                 return
-        driver.run_turn()
-        self._use_disk()
+        while True:
+            driver.run_turn()
+            has_write = driver.write is not None
+            # As in `server.driver`, a write that is durable at once needs no turn of its own.
+            if self._use_disk() or not (has_write and self.node.replica.has_ready):
+                break
         if driver.advance_alarm():
             self._scheduler.at(driver.alarm, partial(self._wake, driver.alarm))
 
@@ -202,17 +230,19 @@ class KvServer:
             if cost := self._costs.write_us_at(driver.store.raft_state_bytes, times=times):
                 self._scheduler.after(cost, self._complete_write)
             else:
-                self._complete_write()
+                self._write()
         return driver.write is not None
 
     def _complete_write(self) -> None:
-        if self._is_dead:
-            return
+        if not self._is_dead:
+            self._write()
+            self._schedule_turn()
+
+    def _write(self) -> None:
         self._driver.append()
         self._driver.sync()
         if self._driver.store.has_dead_segments:
             self._driver.store.remove_dead_segments()
-        self._schedule_turn()
 
     def _wake(self, alarm: int) -> None:
         if not self._is_dead and self._driver.wake(alarm):

@@ -6,9 +6,8 @@ their time has passed.
 """
 
 import random
-from collections.abc import Coroutine, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
 import msgspec
 
@@ -24,7 +23,7 @@ from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls, node_id
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.simulator.machines.tasks import Channel, Tasks
+from quorate.testing.simulator.machines.tasks import Channel, Future, Tasks
 
 SEGMENT_SIZE = 256
 """Bytes of a segment of the log. Only whole segments are removed, so dead entries in the oldest one
@@ -175,7 +174,7 @@ class RaftServer:
         self._is_dead = True
         self._calls.close()
 
-    def handle(self, method: str, arguments: bytes) -> Coroutine[Any, Any, bytes]:
+    def handle(self, method: str, arguments: bytes) -> Future[bytes]:
         return self._calls.handle(method, arguments)
 
     # ------------------------------------------------------------------ the driver

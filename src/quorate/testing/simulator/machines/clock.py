@@ -5,12 +5,14 @@ suspended). Clocks that disagree show whether safety depends on them: a leader w
 still believes that it leads long after the others have elected another.
 """
 
+from typing import Final
+
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
-FIRST_UNIX_MS = 1_700_000_000_000
+FIRST_UNIX_MS: Final = 1_700_000_000_000
 """The true Unix time when a run begins."""
 
-_PERMILLE = 1000
+_PERMILLE: Final = 1000
 
 
 class ServerClock:

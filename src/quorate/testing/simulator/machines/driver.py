@@ -14,6 +14,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
+from mypy_extensions import mypyc_attr
+
 from quorate.node.backup_jobs import BackupJobs
 from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
@@ -44,6 +46,7 @@ class ClientSocket(Protocol):
         """Ends the connection at once."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryDriver:
     """Drives one node, from the start of its process to the end.
 

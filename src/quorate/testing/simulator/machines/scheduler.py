@@ -6,12 +6,13 @@ machine's clock says so (`time_source`).
 
 import heapq
 from collections.abc import Callable
+from typing import Final
 
 from quorate.codec import crc32c
 from quorate.testing.simulator.errors import LivenessError
 from quorate.testing.simulator.machines.time_source import TimeSource, VirtualTime
 
-MAX_AT_ONCE = 100_000
+MAX_AT_ONCE: Final = 100_000
 """More actions than this at one time count as an endless loop."""
 
 

@@ -91,7 +91,7 @@ class Task(Future[T]):
 
     def make_ready(self) -> None:
         """Queues the task behind all that are ready."""
-        self._tasks.ready.append(self)
+        self._tasks.soon(self.step)
 
     def close(self) -> None:
         """Ends the coroutine where it waits; its `finally` clauses run now."""
@@ -119,14 +119,11 @@ class Tasks:
 
     Args:
         scheduler: provides the time and wakes tasks that sleep.
-
-    Attributes:
-        ready: the tasks that run next, in order.
     """
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.scheduler = scheduler
-        self.ready: deque[Task[Any]] = deque()
+        self._ready: deque[Callable[[], None]] = deque()
         self._alive: dict[Task[Any], None] = {}
 
     @property
@@ -138,8 +135,12 @@ class Tasks:
         """Starts a coroutine as a task; its first step comes after all that are ready."""
         task = Task(self, coroutine)
         self._alive[task] = None
-        self.ready.append(task)
+        task.make_ready()
         return task
+
+    def soon(self, step: Callable[[], None]) -> None:
+        """Calls a function after the present step or action, behind all tasks that are ready."""
+        self._ready.append(step)
 
     def sleep(self, duration_us: int) -> _Sleep:
         """Returns what a task awaits to sleep for a time."""
@@ -155,8 +156,8 @@ class Tasks:
         task = self.spawn(coroutine)
         steps = 0
         while not task.is_done:
-            if self.ready:
-                self.ready.popleft().step()
+            if self._ready:
+                self._ready.popleft()()
                 steps += 1
                 if steps > MAX_AT_ONCE:
                     raise LivenessError(f"more than {MAX_AT_ONCE} steps of tasks at {self.now} us")
@@ -167,7 +168,7 @@ class Tasks:
 
     def cancel_all(self) -> None:
         """Ends all tasks where they wait."""
-        self.ready.clear()
+        self._ready.clear()
         while self._alive:
             task, _ = self._alive.popitem()
             task.close()

@@ -5,7 +5,7 @@ of time it has.
 """
 
 import time
-from typing import Protocol
+from typing import Final, Protocol
 
 
 class TimeSource(Protocol):
@@ -23,7 +23,7 @@ class VirtualTime:
         return due
 
 
-_CHECK_NS = 1_000_000
+_CHECK_NS: Final = 1_000_000
 """How often a `RealTime` reads how much processor time it has used: that takes a system call."""
 
 
