@@ -20,7 +20,7 @@ from quorate.kv.data.keyspace import (
     LARGEST_VALUE_BYTES,
     Keyspace,
 )
-from quorate.kv.data.script_store import ScriptFigures
+from quorate.kv.data.types.scripts import ScriptFigures
 from quorate.kv.figures import Figures
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.formats.entries import (

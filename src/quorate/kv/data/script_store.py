@@ -10,8 +10,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-import msgspec
-
+from quorate.kv.data.types.scripts import Function, Library, SavedScript, ScriptFigures
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7
 from quorate.kv.lua.sandbox import Sandbox
@@ -23,57 +22,6 @@ MAX_SCRIPTS_BYTES: Final = 16 * 1024 * 1024
 """For each of the two kinds."""
 MAX_FUNCTIONS: Final = 2_000
 MAX_LIBRARIES_BYTES: Final = 8 * 1024 * 1024
-
-
-class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A script.
-
-    Attributes:
-        source: its whole text.
-        flags: the flags in its first line; None if that line does not begin with `#!`.
-        is_loaded: whether `SCRIPT LOAD` has sent it.
-    """
-
-    source: bytes
-    flags: tuple[str, ...] | None
-    is_loaded: bool
-
-
-class Function(msgspec.Struct, frozen=True, array_like=True):
-    """What a library has registered."""
-
-    name: bytes
-    description: bytes | None
-    flags: tuple[str, ...]
-
-
-class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """The text of a `FUNCTION LOAD`, with its functions."""
-
-    name: bytes
-    source: bytes
-    functions: tuple[Function, ...]
-
-    @property
-    def size(self) -> int:
-        """The length of all its texts."""
-        texts = [len(each.name) + len(each.description or b"") for each in self.functions]
-        return len(self.source) + sum(texts)
-
-
-class ScriptFigures(msgspec.Struct, frozen=True):
-    """How many scripts, libraries and functions there are, and their memory.
-
-    Attributes:
-        script_bytes: the length of the scripts' texts.
-        library_bytes: the length of the libraries' texts.
-    """
-
-    scripts: int = 0
-    libraries: int = 0
-    functions: int = 0
-    script_bytes: int = 0
-    library_bytes: int = 0
 
 
 def sha_of(source: bytes) -> bytes:

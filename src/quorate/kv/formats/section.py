@@ -6,11 +6,11 @@ import msgspec
 
 from quorate.kv.acl.users import Users
 from quorate.kv.data.marks import MarksPart
-from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.scripts import Library, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream

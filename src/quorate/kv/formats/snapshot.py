@@ -14,9 +14,9 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.packing import Packed, unpack, with_deadline
-from quorate.kv.data.script_store import Library, SavedScript
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.scripts import Library, SavedScript
 from quorate.kv.data.values import Changes, String, encodable
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import (
