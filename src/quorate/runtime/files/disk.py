@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import Final, Self
 
 from quorate.runtime.files.system_errors import advice_on, cause_of
 from quorate.storage.errors import (
@@ -24,8 +24,10 @@ from quorate.storage.errors import (
     StorageError,
 )
 
-_ZEROS = bytes(1024 * 1024)
-_CANNOT_ALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
+_ZEROS: Final = bytes(128 * 1024)
+"""What one write zeroes. Linux caches it as a unit, and each later write and sync visits all blocks
+of its unit: with 1 MiB, a small write to the log takes a quarter more processor time."""
+_CANNOT_ALLOCATE: Final = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
 """With these errors a file system says that it cannot preallocate. Writing zeros works instead."""
 
 if sys.platform == "darwin":
