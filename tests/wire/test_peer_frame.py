@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, encode_frame
+from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, add_frame, encode_frame
 
 Frames = list[tuple[FrameKind, bytes]]
 
@@ -31,6 +31,13 @@ def test_frames_in_any_chunks(sent, size):
         received += read_all(reader, data[i : i + size])
     assert received == sent
     assert reader.pending_bytes == 0
+
+
+@given(st.lists(st.binary(max_size=20), max_size=4))
+def test_parts_of_a_body_give_the_same_frame(parts):
+    output = [b"before"]
+    add_frame(output, FrameKind.PIECE, parts)
+    assert b"".join(output) == b"before" + encode_frame(FrameKind.PIECE, b"".join(parts))
 
 
 def test_changed_bit_is_detected():

@@ -11,6 +11,10 @@ from typing import Final
 from quorate.codec import crc32c
 
 _HEADER: Final = struct.Struct(">IIB")
+_HEADER_BYTES: Final[int] = _HEADER.size
+_pack_header: Final = _HEADER.pack
+_unpack_header: Final = _HEADER.unpack_from
+_extend_crc: Final = crc32c.extend
 
 
 class FrameError(ValueError):
@@ -40,36 +44,41 @@ _KINDS: Final = {int(kind): kind for kind in FrameKind}
 _CRC_OF_KIND: Final = {kind: crc32c.value(bytes([kind])) for kind in FrameKind}
 
 
+def add_frame(output: list[bytes], kind: FrameKind, body: list[bytes]) -> None:
+    """Appends a frame to `output`, without copying the parts of its body."""
+    length, crc = 0, _CRC_OF_KIND[kind]
+    for part in body:
+        length += len(part)
+        crc = _extend_crc(crc, part)
+    output.append(_pack_header(length, crc, kind))
+    output.extend(body)
+
+
 def encode_frame(kind: FrameKind, body: bytes) -> bytes:
-    crc = crc32c.extend(_CRC_OF_KIND[kind], body)
-    return _HEADER.pack(len(body), crc, kind) + body
-
-
-def _copy(buffer: bytes | bytearray, start: int, end: int) -> bytes:
-    """Copies a part of a buffer, once."""
-    return buffer[start:end] if isinstance(buffer, bytes) else bytes(memoryview(buffer)[start:end])
+    output: list[bytes] = []
+    add_frame(output, kind, [body])
+    return b"".join(output)
 
 
 class FrameReader:
-    """Splits a stream of bytes into frames: `feed`, then `next_frame` until it returns None."""
+    """Splits a stream of bytes into frames: `feed`, then `next_frame` until it returns None.
+
+    Attributes:
+        pending_bytes: how many bytes were fed and not returned yet; read-only.
+    """
 
     def __init__(self) -> None:
-        # The bytes fed last, uncopied, or a bytearray that collects an incomplete frame.
-        self._buffer: bytes | bytearray = b""
+        self.pending_bytes = 0
+        self._buffer = b""
         self._position = 0  # of the next frame
-
-    @property
-    def pending_bytes(self) -> int:
-        """How many bytes were fed and not returned yet."""
-        return len(self._buffer) - self._position
+        self._later: list[bytes] = []  # what follows the buffer; joined when a frame needs it
 
     def feed(self, data: bytes) -> None:
-        if not self._buffer:
-            self._buffer = data
-            return
-        if isinstance(self._buffer, bytes):
-            self._buffer = bytearray(self._buffer)
-        self._buffer += data
+        if not self.pending_bytes:
+            self._buffer, self._position = data, 0
+        elif data:
+            self._later.append(data)
+        self.pending_bytes += len(data)
 
     def next_frame(self, max_body_bytes: int) -> tuple[FrameKind, bytes] | None:
         """Returns the next frame's kind and body, or None if the frame is incomplete.
@@ -80,37 +89,41 @@ class FrameReader:
         Raises:
             FrameError: the next bytes are not a valid frame.
         """
-        start = self._position + _HEADER.size
-        available = len(self._buffer)
-        if available < start:
-            self._drop_returned()
+        if not self._gather(_HEADER_BYTES):
             return None
-        length, crc, number = _HEADER.unpack_from(self._buffer, self._position)
+        length, crc, number = _unpack_header(self._buffer, self._position)
         kind = _KINDS.get(number)
         if kind is None:
             raise FrameError(f"frame of an unknown kind, {number}")
         if length > max_body_bytes:
             raise FrameError(f"frame of {length} bytes, the limit is {max_body_bytes}")
-        end = start + length
-        if available < end:
-            self._drop_returned()
+        size: int = _HEADER_BYTES + length
+        if not self._gather(size):
             return None
-        body = _copy(self._buffer, start, end)
-        if crc32c.extend(_CRC_OF_KIND[kind], body) != crc:
+        body = self._buffer[self._position + _HEADER_BYTES : self._position + size]
+        if _extend_crc(_CRC_OF_KIND[kind], body) != crc:
             raise FrameError("frame with a wrong checksum")
-        self._position = end
+        self._position += size
+        self.pending_bytes -= size
+        if not self.pending_bytes:
+            self._buffer, self._position = b"", 0
         return kind, body
 
     @property
     def partial_piece_bytes(self) -> int:
         """How many bytes of an incomplete piece have been received."""
-        body = self.pending_bytes - _HEADER.size
-        if body <= 0:
+        if not self._gather(_HEADER_BYTES):
             return 0
-        _, _, number = _HEADER.unpack_from(self._buffer, self._position)
-        return body if number in (FrameKind.PIECE, FrameKind.LAST_PIECE) else 0
+        _, _, number = _unpack_header(self._buffer, self._position)
+        is_piece = number in (FrameKind.PIECE, FrameKind.LAST_PIECE)
+        return self.pending_bytes - _HEADER_BYTES if is_piece else 0
 
-    def _drop_returned(self) -> None:
-        if self._position:
-            self._buffer = _copy(self._buffer, self._position, len(self._buffer))
-            self._position = 0
+    def _gather(self, size: int) -> bool:
+        """Brings the next `size` bytes into the buffer; returns False if some have not arrived."""
+        if self.pending_bytes < size:
+            return False
+        if len(self._buffer) - self._position < size:
+            parts: list[bytes | memoryview] = [memoryview(self._buffer)[self._position :]]
+            parts.extend(self._later)
+            self._buffer, self._position, self._later = b"".join(parts), 0, []
+        return True

@@ -16,7 +16,7 @@ what the messages mean.
 
 import enum
 from collections.abc import Iterable
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from quorate.codec.errors import DecodeError
 from quorate.codec.large import encode_message_parts, is_large_message
@@ -25,7 +25,7 @@ from quorate.raft.messages import AppendEntries, Forward, PeerMessage
 from quorate.wire.announcement import CLOCKS, PIECES
 from quorate.wire.clock_message import ClockMessage, decode_clock_message, encode_clock_message
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
-from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, encode_frame
+from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, add_frame, encode_frame
 from quorate.wire.peer_hello import (
     MAX_HELLO_BYTES,
     Hello,
@@ -38,13 +38,13 @@ from quorate.wire.peer_hello import (
 from quorate.wire.pieces import LARGE_MESSAGE_BYTES, PieceReceiver, PieceSender
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
-MAGIC = b"QUORATE\n"
+MAGIC: Final = b"QUORATE\n"
 """The first bytes in each direction; they distinguish a Quorate node from any other program."""
 
-TLS_FIRST_BYTE = b"\x16"
+TLS_FIRST_BYTE: Final = b"\x16"
 """The type of a handshake's records (RFC 8446 §5.1). No plaintext client or peer begins with it."""
 
-DEFAULT_MAX_FRAME_BYTES = LARGEST_REQUEST_BYTES + 1024 * 1024
+DEFAULT_MAX_FRAME_BYTES: Final = LARGEST_REQUEST_BYTES + 1024 * 1024
 """An entry with the largest request fits in one message."""
 
 
@@ -154,12 +154,12 @@ class PeerConnection:
             The bytes to send now. `take_output` returns the rest later.
         """
         assert self._accepted
-        frames = []
+        frames: list[bytes] = []
         for message in messages:
             if message.term > self._newest_term:
                 self._enter_term(message.term)
             if (
-                isinstance(message, (AppendEntries, Forward))
+                (type(message) is AppendEntries or type(message) is Forward)
                 and is_large_message(message)
                 and self._takes_pieces
             ):
@@ -171,7 +171,7 @@ class PeerConnection:
             if may_need_pieces and self._goes_in_pieces(message, len(body)):
                 self._large.add(body)
             else:
-                frames.append(encode_frame(FrameKind.MESSAGE, body))
+                add_frame(frames, FrameKind.MESSAGE, [body])
         if self._large.is_busy:
             frames += self._large.take_frames(now)
         return b"".join(frames)
@@ -209,7 +209,7 @@ class PeerConnection:
     def take_output(self, now: int) -> bytes:
         """Returns the bytes to send after `receive`: receipts, and pieces that may be sent now."""
         receipt = self._pieces.take_receipt(self._frames.partial_piece_bytes)
-        return receipt + b"".join(self._large.take_frames(now))
+        return b"".join([receipt, *self._large.take_frames(now)])
 
     @property
     def owes_receipt(self) -> bool:

@@ -13,29 +13,29 @@ then the window shrinks.
 
 import io
 from collections import deque
-from typing import NamedTuple
+from typing import Final
 
-from quorate.wire.peer_frame import FrameError, FrameKind, encode_frame
+from quorate.wire.peer_frame import FrameError, FrameKind, add_frame, encode_frame
 
-LARGE_MESSAGE_BYTES = 16 * 1024
+LARGE_MESSAGE_BYTES: Final = 16 * 1024
 """A longer message is sent in pieces."""
-MIN_BYTES_ON_THE_LINE = 4 * 1024
+MIN_BYTES_ON_THE_LINE: Final = 4 * 1024
 """The window at first, and on the slowest link."""
-MAX_PIECE_BYTES = 256 * 1024
+MAX_PIECE_BYTES: Final = 256 * 1024
 """The longest piece."""
-MAX_BYTES_ON_THE_LINE = 4 * 1024 * 1024
+MAX_BYTES_ON_THE_LINE: Final = 4 * 1024 * 1024
 """The window on the fastest link."""
-SMALLEST_SHARE = 4
+SMALLEST_SHARE: Final = 4
 """Every piece but the last of a message fills at least a quarter of the window.
 
 Otherwise a receipt for a few bytes would be followed by a piece of a few bytes, and so on for ever.
 """
-LONGEST_QUEUEING_US = 50_000
+LONGEST_QUEUEING_US: Final = 50_000
 """The window shrinks when a piece has waited for longer than this in a queue on its way."""
-PIECES_BEFORE_NEW_LATENCY = 16
+PIECES_BEFORE_NEW_LATENCY: Final = 16
 """After this many late pieces in a row with the smallest window, the link itself is that slow."""
 
-_RECEIPT_BYTES = 8
+_RECEIPT_BYTES: Final = 8
 
 
 class _Message:
@@ -52,20 +52,22 @@ class _Message:
         self.length = length
         self.sent = 0
 
-    def take(self, length: int) -> bytes:
-        """Returns the next bytes."""
+    def take(self, length: int) -> list[bytes]:
+        """Returns the next bytes, in parts."""
         start, end = self.sent, self.sent + length
         self.sent = end
-        pieces: list[bytes] = []
+        taken: list[bytes] = []
         for part in self.parts:
-            if start < len(part) and end > 0:
-                pieces.append(part[max(start, 0) : end])
+            if start <= 0 and end >= len(part):
+                taken.append(part)
+            elif start < len(part) and end > 0:
+                taken.append(part[max(start, 0) : end])
             start -= len(part)
             end -= len(part)
-        return b"".join(pieces)
+        return taken
 
 
-class _SentPiece(NamedTuple):
+class _SentPiece:
     """A piece without a receipt.
 
     Attributes:
@@ -75,10 +77,11 @@ class _SentPiece(NamedTuple):
         fills_window: whether the window had no room for another piece after it.
     """
 
-    end: int
-    sent_at: int
-    in_flight_bytes: int
-    fills_window: bool
+    def __init__(self, *, end: int, sent_at: int, in_flight_bytes: int, fills_window: bool) -> None:
+        self.end = end
+        self.sent_at = sent_at
+        self.in_flight_bytes = in_flight_bytes
+        self.fills_window = fills_window
 
 
 class PieceSender:
@@ -119,10 +122,10 @@ class PieceSender:
             self.waiting_bytes -= self._messages.pop().length
 
     def take_frames(self, now: int) -> list[bytes]:
-        """Returns the pieces that may be sent now, as frames."""
+        """Returns the frames of the pieces that may be sent now, in parts to be joined."""
         while self._pieces and self._pieces[0].end <= self._received:
             self._adapt_window(self._pieces.popleft(), now)
-        frames = []
+        frames: list[bytes] = []
         min_length = min(self._window // SMALLEST_SHARE, MAX_PIECE_BYTES)
         while self._messages:
             message = self._messages[0]
@@ -132,14 +135,19 @@ class PieceSender:
                 break
             length = min(left, room, MAX_PIECE_BYTES)
             kind = FrameKind.LAST_PIECE if length == left else FrameKind.PIECE
-            frames.append(encode_frame(kind, message.take(length)))
+            add_frame(frames, kind, message.take(length))
             self._sent += length
             self.waiting_bytes -= length
             if length == left:
                 self._messages.popleft()
-            in_flight_bytes = self._sent - self._received
-            fills_window = room - length < min_length
-            self._pieces.append(_SentPiece(self._sent, now, in_flight_bytes, fills_window))
+            self._pieces.append(
+                _SentPiece(
+                    end=self._sent,
+                    sent_at=now,
+                    in_flight_bytes=self._sent - self._received,
+                    fills_window=room - length < min_length,
+                )
+            )
         return frames
 
     def read_receipt(self, body: bytes) -> None:
@@ -196,11 +204,14 @@ class PieceReceiver:
         Raises:
             FrameError: the message is too long.
         """
-        self._message.write(piece)
         self._length += len(piece)
         self._received += len(piece)
         if self._length > self._max_bytes:
             raise FrameError(f"message of {self._length} bytes, the limit is {self._max_bytes}")
+        if is_last and self._length == len(piece):
+            self._length = 0
+            return piece
+        self._message.write(piece)
         if not is_last:
             return None
         message = self._message.getvalue()
