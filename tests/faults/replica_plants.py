@@ -1,7 +1,5 @@
 """Bugs planted between the log and the clients: sessions, replica, gateway."""
 
-import msgspec
-
 from quorate.node.connections.connection import Connection
 from quorate.node.node import Node
 from quorate.node.requests import session_requests as calls
@@ -75,7 +73,7 @@ def term_of_proposal_ignored(patches):
     def without_term(self, entry, results):
         proposed = self._proposed.get(entry.index)
         if proposed is not None:
-            self._proposed[entry.index] = msgspec.structs.replace(proposed, term=entry.term)
+            proposed.term = entry.term
         applied(self, entry, results)
 
     def complete_those_that_there_are(self, tickets, results, *, from_peer):

@@ -5,7 +5,7 @@ follower.
 """
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -17,10 +17,10 @@ from quorate.raft.messages import AppendEntries, Forward
 Parts = tuple[bytes, bytes, bytes]
 """An encoding: what comes before the data, the data itself, and what follows it."""
 
-UNCOPIED_BYTES = 64 * 1024
+UNCOPIED_BYTES: Final = 64 * 1024
 """Data of at least this size is not copied. MessagePack gives it a four-byte length."""
-_MARK = b"here is the data"
-_ENCODED_MARK = b"\xc4\x10" + _MARK
+_MARK: Final = b"here is the data"
+_ENCODED_MARK: Final = b"\xc4\x10" + _MARK
 """MessagePack for up to 255 bytes: the length in one byte, and the bytes."""
 
 StructT = TypeVar("StructT")
@@ -33,9 +33,9 @@ def has_large_entry(entries: tuple[Entry, ...]) -> bool:
 
 def is_large_message(message: AppendEntries | Forward) -> bool:
     """Whether a message should be encoded with `encode_message_parts`."""
-    if isinstance(message, AppendEntries):
-        return has_large_entry(message.entries)
-    return len(message.data) >= UNCOPIED_BYTES
+    if type(message) is Forward:
+        return len(message.data) >= UNCOPIED_BYTES
+    return has_large_entry(message.entries)
 
 
 def encode_message_parts(message: AppendEntries | Forward) -> Parts:

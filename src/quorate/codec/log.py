@@ -1,5 +1,7 @@
 """The records of the log on the disk, as bytes. `storage.frames` puts each into a frame."""
 
+from typing import final
+
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
@@ -35,6 +37,7 @@ class WriteRecord(msgspec.Struct, frozen=True, array_like=True, tag=2):
     entries: tuple[Entry, ...]
 
 
+@final
 class StartRecord(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """A `LogWrite` that first moves the beginning of the log, and then adds its entries.
 

@@ -5,6 +5,8 @@ type. The data of an entry is copied as it is, so a batch is only encoded when i
 again for the log or for a follower.
 """
 
+from typing import Final
+
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
@@ -12,12 +14,12 @@ from quorate.raft.configuration import Configuration
 from quorate.raft.entry import EntryKind, decode_date
 from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage, RequestVoteAnswer
 
-MAX_TIME_MS = 2**62
+MAX_TIME_MS: Final = 2**62
 """The latest cluster time that is accepted. Later times could overflow when something is added."""
 
-_DATED = (EntryKind.NO_OP, EntryKind.DATE)
-_encoder = msgspec.msgpack.Encoder()
-_decoder: msgspec.msgpack.Decoder[PeerMessage] = msgspec.msgpack.Decoder(PeerMessage)
+_DATED: Final = (EntryKind.NO_OP, EntryKind.DATE)
+_encoder: Final = msgspec.msgpack.Encoder()
+_decoder: Final[msgspec.msgpack.Decoder[PeerMessage]] = msgspec.msgpack.Decoder(PeerMessage)
 
 
 def encode_message(message: PeerMessage) -> bytes:
@@ -35,13 +37,12 @@ def decode_message(data: bytes | memoryview) -> PeerMessage:
         message = _decoder.decode(data)
     except DECODER_ERRORS as error:
         raise DecodeError(f"not a peer message: {error}") from error
-    match message:
-        case AppendEntries():
-            _check_entries(message)
-        case InstallSnapshot():
-            _check_chunk(message)
-        case RequestVoteAnswer(time_ms=time_ms) if time_ms > MAX_TIME_MS:
-            raise DecodeError(f"RequestVoteAnswer holds a time of {time_ms} ms")
+    if type(message) is AppendEntries:
+        _check_entries(message)
+    elif type(message) is InstallSnapshot:
+        _check_chunk(message)
+    elif type(message) is RequestVoteAnswer and message.time_ms > MAX_TIME_MS:
+        raise DecodeError(f"RequestVoteAnswer holds a time of {message.time_ms} ms")
     return message
 
 

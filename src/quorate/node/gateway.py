@@ -293,10 +293,11 @@ class Gateway:
 
     def take_report(self, report: Report, now: int) -> None:
         """Handles the outcome of an operation or a read."""
-        if report.ticket in self._user_reads.waiting:
+        user_reads, barriers = self._user_reads.waiting, self.listeners.broker.barriers
+        if user_reads and report.ticket in user_reads:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
-        elif report.ticket in self.listeners.broker.barriers:
+        elif barriers and report.ticket in barriers:
             self.listeners.broker.barrier_reached(report.ticket)
         else:
             self._pending.take_report(report, now)

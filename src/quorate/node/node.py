@@ -39,6 +39,7 @@ from quorate.node.settings import NodeSettings
 from quorate.protocol.comparison_status import Quarantine
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import NodeInfo, NodeStatus
+from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState, Envelope
@@ -143,7 +144,8 @@ class Node:
         )
         self._users = KnownUsers(users, settings.admin_password, resets_admin=settings.resets_admin)
         self._script_log = ScriptLog()
-        self._machine: ServedMachine | None = None
+        self._followed: ReplicatedState[Query, Reply] | None = None
+        self._machine: ServedMachine  # that of `_followed`
         self.gateway = Gateway(
             self.replica,
             OwnSession(
@@ -187,8 +189,11 @@ class Node:
             command_timeout_us=settings.limits.command_timeout_us,
             election_timeout_us=election_timeout_us,
         )
+        self._forwards = self._raft_settings.forwarding
+        self._named_leader: tuple[NodeId | None, Configuration] | None = None  # in `_not_leader`
+        self._not_leader = b""
         # A program that embeds its own state machine cannot move to another node.
-        self._may_shed = service is TABLE and self._raft_settings.forwarding
+        self._may_shed = service is TABLE and self._forwards
         self._is_leaving = False
         self._hopeless_at: int | None = None
         self._unsaved_quarantine: Quarantine | None = None
@@ -355,13 +360,13 @@ class Node:
 
     def _deliver_events(self, clients: GatewayReady, now: int) -> None:
         """Gives each event of the state machine to the part of this node that listens for it."""
-        machine = machine_of(self.replica.state)
-        if machine is not self._machine:  # the first one, or a snapshot has replaced it
-            self._machine = machine
-            machine.report_keys(self.gateway.listeners.interest)
-            machine.count_keys(self.meter.keys)
+        state = self.replica.state
+        if state is not self._followed:  # the first one, or a snapshot has replaced it
+            self._followed, self._machine = state, machine_of(state)
+            self._machine.report_keys(self.gateway.listeners.interest)
+            self._machine.count_keys(self.meter.keys)
             self.gateway.listeners.machine_replaced(now)
-        for event in machine.take_events():
+        for event in self._machine.take_events():
             if type(event) is WorkMeasured:
                 self.gateway.work_measured(event)
             elif type(event) is KeysRead:
@@ -399,8 +404,7 @@ class Node:
     @property
     def _has_leader(self) -> bool:
         """Whether operations can be proposed here or forwarded."""
-        forwarding = self._raft_settings.forwarding
-        return self.raft.is_leader or (forwarding and self.raft.leader is not None)
+        return self.raft.is_leader or (self._forwards and self.raft.leader is not None)
 
     @property
     def _finishes_begun(self) -> bool:
@@ -422,9 +426,13 @@ class Node:
             return REMOVED
         if self._serving.quarantine is not None:
             return QUARANTINED
-        if self._raft_settings.forwarding or self.raft.is_leader:
+        if self._forwards or self.raft.is_leader:
             return None
-        return encode_not_leader(self.overview.leader_address)
+        leader = self.raft.leader, self.raft.configuration
+        if leader != self._named_leader:
+            self._named_leader = leader
+            self._not_leader = encode_not_leader(self.overview.leader_address)
+        return self._not_leader
 
 
 def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Query, Reply]:

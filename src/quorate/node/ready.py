@@ -1,7 +1,5 @@
 """What a node asks of its driver."""
 
-import msgspec
-
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupJob
 from quorate.node.calls.requests import RelayedCommand
@@ -10,7 +8,7 @@ from quorate.protocol.comparison_status import Quarantine
 from quorate.replica.ready import ReplicaReady
 
 
-class GatewayReady(msgspec.Struct):
+class GatewayReady:
     """What the driver has to do for clients; each list is in order.
 
     Attributes:
@@ -29,25 +27,29 @@ class GatewayReady(msgspec.Struct):
         answered: the answered requests, for `Meter.replies_sent`; None if there are none.
     """
 
-    replies: list[tuple[int, bytes]] = msgspec.field(default_factory=list)
-    closing: list[int] = msgspec.field(default_factory=list)
-    broken: list[int] = msgspec.field(default_factory=list)
-    evicted: list[int] = msgspec.field(default_factory=list)
-    killed: list[int] = msgspec.field(default_factory=list)
-    relays: list[tuple[int, str, RelayedCommand]] = msgspec.field(default_factory=list)
-    backup_jobs: tuple[BackupJob, ...] = ()
-    sleep_us: int = 0
-    audit: tuple[str, ...] = ()
-    users: Users | None = None
-    answered: list[ReplySlot] | None = None
+    def __init__(self) -> None:
+        self.replies: list[tuple[int, bytes]] = []
+        self.closing: list[int] = []
+        self.broken: list[int] = []
+        self.evicted: list[int] = []
+        self.killed: list[int] = []
+        self.relays: list[tuple[int, str, RelayedCommand]] = []
+        self.backup_jobs: tuple[BackupJob, ...] = ()
+        self.sleep_us = 0
+        self.audit: tuple[str, ...] = ()
+        self.users: Users | None = None
+        self.answered: list[ReplySlot] | None = None
 
 
-class NodeReady(msgspec.Struct, frozen=True):
+class NodeReady:
     """What the driver has to do, for other nodes and the disk, and for clients.
 
     `quarantine` is set when one has just begun. The driver saves it for the next start.
     """
 
-    replica: ReplicaReady
-    clients: GatewayReady
-    quarantine: Quarantine | None = None
+    def __init__(
+        self, replica: ReplicaReady, clients: GatewayReady, quarantine: Quarantine | None
+    ) -> None:
+        self.replica = replica
+        self.clients = clients
+        self.quarantine = quarantine

@@ -7,18 +7,21 @@ server compares its clock with another's.
 
 If no leader is heard for `MAX_SILENCE_US`, cluster time pauses: it later resumes where it stopped.
 To make up for the pause, the next leader records the Unix time in its first entry. A cluster time
+from typing import Final
 from before the pause is wrong for a log that has this entry, and one from after the pause is wrong
 for a log that lacks it. So each server tracks the range of last log terms for which its time is
 valid.
 """
 
-MAX_SILENCE_US = 10_000_000
+from typing import Final
+
+MAX_SILENCE_US: Final = 10_000_000
 """Cluster time pauses if no leader is heard for longer than this."""
 
 
-MAX_DELAY_US = 100_000
+MAX_DELAY_US: Final = 100_000
 """The time in a message that appears to be older than this is ignored."""
-CONSTANT_FOR_US = 1_000_000
+CONSTANT_FOR_US: Final = 1_000_000
 """If all messages appear equally delayed for this long, their time is accepted after all."""
 
 

@@ -117,7 +117,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     # ------------------------------------------------------------------ members
 
-    @property
+    @cached_property
     def members(self) -> tuple[Member, ...]:
         """All members, voters first."""
         return self.voters + self.learners

@@ -367,12 +367,10 @@ class Raft(ServerState):
         (dissertation §4.2.2): a new server may be needed to commit the entry that adds it.
         """
         self._observe(now)
-        if isinstance(message, PreVote):
+        if type(message) is PreVote:
             self._receive_pre_vote(sender, message)
             return
-        if isinstance(message, RequestVote) and (
-            self.abstains or self._disregards(sender, message)
-        ):
+        if type(message) is RequestVote and (self.abstains or self._disregards(sender, message)):
             self._votes.disregard(sender, message)
             return
         # "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert
@@ -380,25 +378,32 @@ class Raft(ServerState):
         if message.term > self.current_term:
             self._persistence.adopt_term(message.term)
             self._become_follower()
-        match message:
-            case AppendEntries():
-                self._receive_append_entries(sender, message)
-            case InstallSnapshot():
-                self._receive_install_snapshot(sender, message)
-            case AppendEntriesAnswer() | InstallSnapshotAnswer() | SnapshotNeeded():
-                self._receive_followers_answer(sender, message)
-            case RequestVote():
-                self._receive_request_vote(sender, message)
-            case TimeoutNow():
-                self._receive_timeout_now(message)
-            case RequestVoteAnswer() | PreVoteAnswer():
-                self._receive_vote_answer(sender, message)
-            case ReadIndex():
-                self._receive_read_index(sender, message)
-            case Forward():
-                self._receive_forward(sender, message)
-            case ReadIndexAnswer() | ForwardAnswer():
-                self._receive_leaders_answer(message)
+        self._dispatch(sender, message)
+
+    def _dispatch(self, sender: NodeId, message: PeerMessage) -> None:
+        # Not a `match`: each case that does not fit would cost about 900 instructions.
+        if type(message) is AppendEntries:
+            self._receive_append_entries(sender, message)
+        elif type(message) is AppendEntriesAnswer:
+            self._receive_followers_answer(sender, message)
+        elif type(message) is Forward:
+            self._receive_forward(sender, message)
+        elif type(message) is ForwardAnswer:
+            self._receive_forward_answer(message)
+        elif type(message) is ReadIndex:
+            self._receive_read_index(sender, message)
+        elif type(message) is ReadIndexAnswer:
+            self._receive_read_index_answer(message)
+        elif type(message) is InstallSnapshot:
+            self._receive_install_snapshot(sender, message)
+        elif type(message) is InstallSnapshotAnswer or type(message) is SnapshotNeeded:
+            self._receive_followers_answer(sender, message)
+        elif type(message) is RequestVote:
+            self._receive_request_vote(sender, message)
+        elif type(message) is RequestVoteAnswer or type(message) is PreVoteAnswer:
+            self._receive_vote_answer(sender, message)
+        elif type(message) is TimeoutNow:
+            self._receive_timeout_now(message)
 
     # ------------------------------------------------------------------ what comes out
 
@@ -778,15 +783,13 @@ class Raft(ServerState):
         else:
             self._outbox.send(sender, ForwardAnswer(request.id, self.current_term, None))
 
-    def _receive_leaders_answer(self, answer: ReadIndexAnswer | ForwardAnswer) -> None:
-        match answer:
-            case ReadIndexAnswer():
-                if answer.time_ms and answer.term == self.current_term:
-                    self._clock.read(answer.time_ms, self._now, term=answer.term)
-                self._events.reads.extend(self._remote.read_answered(answer))
-            case ForwardAnswer():
-                outcomes = self._remote.forward_answered(answer, self._now)
-                self._events.forward_outcomes.extend(outcomes)
+    def _receive_read_index_answer(self, answer: ReadIndexAnswer) -> None:
+        if answer.time_ms and answer.term == self.current_term:
+            self._clock.read(answer.time_ms, self._now, term=answer.term)
+        self._events.reads.extend(self._remote.read_answered(answer))
+
+    def _receive_forward_answer(self, answer: ForwardAnswer) -> None:
+        self._events.forward_outcomes.extend(self._remote.forward_answered(answer, self._now))
 
     def _expire_forwards(self) -> None:
         if self._remote.has_forwards:
@@ -821,7 +824,7 @@ class Raft(ServerState):
         belong to an old election.
         """
         assert now >= self._now, "the clock is monotonic"
-        timeout = self._settings.election_timeout_us
+        timeout = self._election_timeout_us
         silent_for = now - self._now
         self._now = now
         if not isinstance(self._role, Leader):

@@ -3,6 +3,6 @@
 
 def earliest(one: int | None, other: int | None) -> int | None:
     """Returns the earlier of two deadlines."""
-    if one is None:
-        return other
-    return one if other is None or one <= other else other
+    if other is None:
+        return one
+    return other if one is None or other < one else one

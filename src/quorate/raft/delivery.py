@@ -6,11 +6,13 @@ may take a while, and the server keeps replicating and voting meanwhile. It also
 layer above applies a slow entry; that layer then hands back the rest of the batch.
 """
 
+from typing import Final
+
 from quorate.raft.entry import Entry
 from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import SnapshotMetadata
 
-_COUNTING_PAUSE_US = 100_000
+_COUNTING_PAUSE_US: Final = 100_000
 """The pause between two counts of the unapplied bytes, since counting a long backlog is slow."""
 
 

@@ -5,6 +5,7 @@ time, and any change of members.
 """
 
 import enum
+from typing import Final
 
 import msgspec
 
@@ -34,11 +35,11 @@ class EntryKind(enum.IntEnum):
     """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
 
 
-ENTRY_HEADER_BYTES = 35
+ENTRY_HEADER_BYTES: Final = 35
 """The longest encoding of an entry without its data. Limits in bytes count it for each entry."""
 
 
-LARGE_DATA_BYTES = 1024 * 1024
+LARGE_DATA_BYTES: Final = 1024 * 1024
 """An entry with more data is written in a thread."""
 
 
@@ -68,7 +69,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return size if self.configuration is None else size + self.configuration.size
 
 
-NO_DATE = b"\0"
+NO_DATE: Final = b"\0"
 """In the first entry of a term: cluster time has paused, and the Unix time is not known yet."""
 
 

@@ -11,6 +11,7 @@ committed" (Raft §6). So the log knows the configuration, and a truncation rest
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
+from typing import Final
 
 from quorate.raft.configuration import Configuration
 from quorate.raft.entry import ENTRY_HEADER_BYTES, NO_DATE, Entry, EntryKind
@@ -21,10 +22,10 @@ _term_of = attrgetter("term")
 _data_of = attrgetter("data")
 _configuration_of = attrgetter("configuration")
 
-_COUNT_BATCH_ENTRIES = 1024
+_COUNT_BATCH_ENTRIES: Final = 1024
 """How many entries are summed in one step while the size limit is far off."""
 
-MAX_FREED_ENTRIES = 4096
+MAX_FREED_ENTRIES: Final = 4096
 """How many removed entries are freed at once, which takes some milliseconds."""
 
 
@@ -41,6 +42,7 @@ class RaftLog:
     Attributes:
         start: the entry after which the log begins.
         snapshot: the newest snapshot.
+        first_index: the index of the first entry that the log holds or will hold.
         last_index: the index of the last entry; without entries, `start.index`.
         configuration: the latest configuration, committed or not.
     """
@@ -49,6 +51,7 @@ class RaftLog:
         self, start: LogStart, snapshot: SnapshotMetadata, entries: Sequence[Entry] = ()
     ) -> None:
         self.start = start
+        self.first_index = start.index + 1
         self.snapshot = snapshot
         self.last_index = start.index
         self.configuration = snapshot.configuration
@@ -60,11 +63,6 @@ class RaftLog:
             self.append(entry)
         assert start.index <= snapshot.index <= self.last_index
         assert self.term_at(snapshot.index) == snapshot.term
-
-    @property
-    def first_index(self) -> int:
-        """The index of the first entry that the log holds or will hold."""
-        return self.start.index + 1
 
     @property
     def last_term(self) -> int:
@@ -93,7 +91,7 @@ class RaftLog:
 
     def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`; None if the log does not know it."""
-        position = index - self.start.index - 1
+        position = index - self.first_index
         if 0 <= position < len(self._entries):
             return self._entries[position].term
         return self.start.term if position == -1 else None
@@ -144,6 +142,8 @@ class RaftLog:
         last = self.last_index if last is None else last
         assert self.first_index <= first <= last <= self.last_index
         begin = first - self.first_index
+        if first == last:
+            return (self._entries[begin],)
         end = begin
         size = 0
         while end <= last - self.first_index:
@@ -168,7 +168,7 @@ class RaftLog:
         assert entry.index == self.last_index + 1, "the log has no gaps"
         assert entry.term >= self.last_term, "terms in the log never decrease"
         self._entries.append(entry)
-        self.last_index = entry.index
+        self.last_index += 1
         if entry.configuration is not None and entry.index > self.snapshot.index:
             self._configurations.append((entry.index, entry.configuration))
             self.configuration = entry.configuration
@@ -220,6 +220,7 @@ class RaftLog:
             self._drop(len(self._entries))
             self.start = LogStart(snapshot.index, snapshot.term)
             self.last_index = snapshot.index
+        self.first_index = self.start.index + 1
         self.snapshot = snapshot
         behind = [known for known in self._configurations if snapshot.index < known[0]]
         self._configurations = [

@@ -8,7 +8,7 @@ sender, because the link knows it.
 Names and fields are those of Figure 2 of the Raft paper, as far as it has them.
 """
 
-from typing import Annotated
+from typing import Annotated, final
 
 import msgspec
 
@@ -195,6 +195,7 @@ class ReadIndexAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=Fa
     time_ms: Number = 0
 
 
+@final
 class Forward(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
     """Passes proposals on to the leader; `data` is opaque to Raft."""
 

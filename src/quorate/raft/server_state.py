@@ -62,6 +62,7 @@ class ServerState:
         self.commit_index = durable.snapshot.index
         self._data_ids = data_ids
         self._settings = settings
+        self._election_timeout_us = settings.election_timeout_us
         self._rng = rng
         self._now = now
         self._persistence = Persistence(durable, settings)
@@ -356,7 +357,7 @@ class ServerState:
                 return True
             case Follower(heard_leader_at=int(heard_at)):
                 silent_us = self._now - heard_at
-                return silent_us < self._settings.election_timeout_us + self._extension_us
+                return silent_us < self._election_timeout_us + self._extension_us
             case _:
                 return False
 
@@ -364,5 +365,5 @@ class ServerState:
         return [node for node in self.configuration.voter_ids if node != self.me]
 
     def _new_election_deadline(self) -> int:
-        timeout = self._settings.election_timeout_us
+        timeout = self._election_timeout_us
         return self._now + timeout + self._extension_us + self._rng.randrange(timeout)

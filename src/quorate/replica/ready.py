@@ -1,13 +1,11 @@
 """What a replica asks of its driver."""
 
-import msgspec
-
-from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
+from quorate.raft.ready import Ready
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage.snapshots import SnapshotPart
 
 
-class ReplicaReady(msgspec.Struct, frozen=True):
+class ReplicaReady:
     """Work for the driver; each list is in order.
 
     Attributes:
@@ -21,9 +19,15 @@ class ReplicaReady(msgspec.Struct, frozen=True):
             order.
     """
 
-    messages: list[Envelope]
-    write: LogWrite | None
-    chunks_to_send: list[ChunkToSend]
-    received_chunks: list[ReceivedChunk]
-    snapshot_part: SnapshotPart | None = None
-    restore_from: SnapshotMetadata | None = None
+    def __init__(
+        self,
+        of_raft: Ready,
+        snapshot_part: SnapshotPart | None = None,
+        restore_from: SnapshotMetadata | None = None,
+    ) -> None:
+        self.messages = of_raft.messages
+        self.write = of_raft.write
+        self.chunks_to_send = of_raft.chunks
+        self.received_chunks = of_raft.received
+        self.snapshot_part = snapshot_part
+        self.restore_from = restore_from

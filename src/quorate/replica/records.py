@@ -1,31 +1,11 @@
-"""What a replica keeps about batches under way, and the sections of its snapshots."""
+"""The records of a replica: the sections of its snapshots, and a change of the level."""
 
 from collections.abc import Iterator
 
 import msgspec
 
-from quorate.codec.batch import Operation
-from quorate.raft.ready import ForwardedProposal
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.calendar import Calendar
-
-Batch = list[tuple[int, Operation]]
-"""The operations of one entry, each with its ticket."""
-
-
-class ProposedBatch(msgspec.Struct, frozen=True):
-    """An entry that this node has proposed, and the receivers of its results."""
-
-    term: int
-    size: int
-    waiting: tuple[int, ...] | ForwardedProposal
-
-
-class ForwardedBatch(msgspec.Struct, frozen=True):
-    """A batch that the leader has not answered yet."""
-
-    batch: Batch
-    size: int
 
 
 class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

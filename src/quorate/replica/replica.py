@@ -12,7 +12,7 @@ them, and a snapshot from the leader waits for the end of the entry.
 """
 
 from collections.abc import Callable
-from typing import Generic
+from typing import Final, Generic
 
 from quorate.codec.batch import Operation, operation_bytes
 from quorate.protocol.levels import Since
@@ -40,25 +40,25 @@ from quorate.replica.submissions import Submissions
 from quorate.slices import SliceTimer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 
-REPEATED_HERE_BYTES = 16 * 1024
+REPEATED_HERE_BYTES: Final = 16 * 1024
 """A repeated write of at least this size is answered from its session, without a new entry.
 
 Smaller ones go into the log again, which keeps their session alive.
 """
-LEVEL_1_BYTES = 8 * 1024 * 1024 + 1024
+LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 """The largest operation at level 1, where a client's request has no more than 8 MiB."""
 
-EXPIRY_INTERVAL_US = 50_000
+EXPIRY_INTERVAL_US: Final = 50_000
 """The leader appends entries for expiring keys no more often than this."""
-FREEING_INTERVAL_US = 5_000
+FREEING_INTERVAL_US: Final = 5_000
 """The shorter interval used while expired keys wait to be freed; each entry frees some.
 
 While clients write, the leader appends none of its own.
 """
 
-MAX_APPLY_LAG_MS = 10_000
+MAX_APPLY_LAG_MS: Final = 10_000
 """A follower that starts on an entry later than this is lagging, and should shed its clients."""
-_RECENTLY_US = 500_000
+_RECENTLY_US: Final = 500_000
 
 
 class Replica(Generic[QueryT, ResultT]):
@@ -162,7 +162,7 @@ class Replica(Generic[QueryT, ResultT]):
         if size > LEVEL_1_BYTES and self.state.level < Since.LARGE_VALUES:
             self._submissions.refuse(ticket)
         elif earlier is None:
-            self._submissions.add(ticket, operation)
+            self._submissions.add(ticket, operation, size)
         else:
             self._submissions.complete(ticket, earlier)
 
@@ -234,11 +234,10 @@ class Replica(Generic[QueryT, ResultT]):
             self._raft.postpone_forwards(now)
         elif self._keys_may_expire:
             self._next_deadline_ms = self.state.next_deadline_ms
-        return [
-            *self._submissions.take_outcomes(),
-            *reads,
-            *self._reads_before_writes.take_answered(),
-        ]
+        reports = self._submissions.take_outcomes()
+        reports.extend(reads)
+        reports.extend(self._reads_before_writes.take_answered())
+        return reports
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
         """Gives reads the present time, for times to live and idle times of consumers.
@@ -480,20 +479,12 @@ class Replica(Generic[QueryT, ResultT]):
         """
         if self._raft.is_leader or not self._raft.has_urgent:
             return None
-        ready = self._raft.take_ready(now)
-        return ReplicaReady(ready.messages, ready.write, ready.chunks, ready.received)
+        return ReplicaReady(self._raft.take_ready(now))
 
     def take_ready(self, now: int) -> ReplicaReady:
         """Returns the work for the driver. The driver must have started all earlier work."""
         ready = self._raft.take_ready(now)
-        return ReplicaReady(
-            ready.messages,
-            ready.write,
-            ready.chunks,
-            ready.received,
-            self.take_snapshot_part(now),
-            self.take_restore(),
-        )
+        return ReplicaReady(ready, self.take_snapshot_part(now), self.take_restore())
 
     def take_restore(self) -> SnapshotMetadata | None:
         """Returns the snapshot to restore, once."""

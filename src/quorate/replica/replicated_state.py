@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain, repeat
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 import msgspec
 
@@ -28,7 +28,7 @@ QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
 
 
-_encoder = msgspec.msgpack.Encoder()
+_encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
 _level_decoder = msgspec.msgpack.Decoder(LevelChange)
 

@@ -15,6 +15,7 @@ lost write holds back the later ones.
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
+from typing import Final
 from weakref import ReferenceType, ref
 
 import msgspec
@@ -41,20 +42,21 @@ from quorate.replica.session import (
 from quorate.replica.settings import SessionLimits
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
-FREED_PER_STEP = 100
+FREED_PER_STEP: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""
 
 MAX_REPLY_BYTES = 64 * 1024 * 1024
 """From level 2 on, the limit on the total length of the stored replies of all clients."""
 
 
-_REPLY_MEMORY_BYTES = 210
+_REPLY_MEMORY_BYTES: Final = 210
 """The memory overhead of one stored reply."""
-_MANY_REPLIES = 16
+_MANY_REPLIES: Final = 16
 
-_MAX_SEQ = 2**63 - 1  # greater numbers are beyond every window, so that all stored ones encode
+_MAX_SEQ: Final = 2**63 - 1
+"""Greater numbers are beyond every window, so that all stored ones encode."""
 
-_encoder = msgspec.msgpack.Encoder()
+_encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(SessionSection)
 
 
@@ -101,6 +103,7 @@ class SessionTable:
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
+        self._all_live_until_ms = -1  # no session expires up to this time
         self._reply_bytes = 0  # stored in the sessions of clients
         self._replies = 0  # the number of those replies
         self._dropped_reply: bytes | None = None
@@ -134,11 +137,11 @@ class SessionTable:
 
     def expire(self, time_ms: int) -> None:
         """Ends sessions that were idle too long. Call it before the operations of each entry."""
-        while self._sessions:
+        while time_ms > self._all_live_until_ms and self._sessions:
             longest_idle = next(iter(self._sessions.values()))
-            if time_ms - longest_idle.last_active_ms <= self._limits.ttl_ms:
-                return
-            self._end(longest_idle)
+            self._all_live_until_ms = longest_idle.last_active_ms + self._limits.ttl_ms
+            if time_ms > self._all_live_until_ms:
+                self._end(longest_idle)
 
     def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
         """Evicts idle sessions with many replies until the overhead of all replies fits.
@@ -221,18 +224,18 @@ class SessionTable:
         Raises:
             ApplyError: `apply` has raised an exception.
         """
-        self._entry.advance(len(submission.commands))
+        commands, owner = submission.commands, submission.owner
+        self._entry.advance(len(commands))
         session = self._sessions.get(submission.session)
-        if session is None or session.owner != submission.owner:
-            refused = max(1, len(submission.commands))
-            return SubmissionOutcomes((Refusal.SESSION_EXPIRED,) * refused)
+        if session is None or session.owner != owner:
+            return SubmissionOutcomes((Refusal.SESSION_EXPIRED,) * max(1, len(commands)))
         self._touch(session, time_ms)
         before_bytes, before_replies = session.reply_bytes, len(session.stored)
         session.acknowledge(submission.acked)
         kept_bytes = session.reply_bytes
         outcomes = _execute(
             session,
-            submission.commands,
+            commands,
             submission.first_seq,
             self._limits,
             apply,

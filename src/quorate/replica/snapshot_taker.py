@@ -6,6 +6,7 @@ state, no turn has to produce more than one part. A small state is a single part
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 from quorate.raft.entry import Entry
 from quorate.raft.snapshot import SnapshotMetadata
@@ -13,9 +14,9 @@ from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.storage.snapshots import SnapshotPart
 
-MAX_DELAY_US = 10_000_000
+MAX_DELAY_US: Final = 10_000_000
 """Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
-_HURRY_FACTOR = 8
+_HURRY_FACTOR: Final = 8
 """Parts are this many times larger while the log grows too fast."""
 
 

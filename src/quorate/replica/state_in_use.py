@@ -7,11 +7,11 @@ commands have removed is freed more slowly, because all nodes do that at the sam
 
 from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import Generic
+from typing import Final, Generic
 
 from quorate.replica.replicated_state import QueryT, ReplicatedState, ResultT
 
-FREEING_PAUSE_US = 20_000
+FREEING_PAUSE_US: Final = 20_000
 """The pause between two steps of freeing removed data.
 
 It allows about 30,000 keys a second. With shorter pauses, commands wait noticeably longer.

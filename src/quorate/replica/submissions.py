@@ -6,9 +6,6 @@ stops leading, every submission that still waits is reported as interrupted, so 
 gets the result of another entry.
 """
 
-from collections import deque
-from collections.abc import Sequence
-
 from quorate.codec.batch import (
     OpenSession,
     Operation,
@@ -19,7 +16,6 @@ from quorate.codec.batch import (
     encode_batch,
     encode_results,
     is_valid_batch,
-    operation_bytes,
 )
 from quorate.codec.errors import DecodeError
 from quorate.raft.core import Raft
@@ -31,9 +27,32 @@ from quorate.raft.ready import (
     ForwardOutcome,
     ForwardRefused,
 )
-from quorate.replica.outcomes import Completed, Interrupted, NotProposed, Outcome
-from quorate.replica.records import Batch, ForwardedBatch, ProposedBatch
+from quorate.replica.outcomes import Completed, Interrupted, NotProposed, Report
 from quorate.replica.settings import ReplicaLimits
+
+
+class _Batch:
+    """The operations of one entry, and their tickets.
+
+    Attributes:
+        size: the bytes that the operations take; an estimate until they are encoded.
+        opens_session: whether one of them is an `OpenSession`. An entry may have only one.
+    """
+
+    def __init__(self) -> None:
+        self.tickets: list[int] = []
+        self.operations: list[Operation] = []
+        self.size = 0
+        self.opens_session = False
+
+
+class _ProposedEntry:
+    """An entry that this node has proposed, and the receivers of its results."""
+
+    def __init__(self, term: int, size: int, waiting: list[int] | ForwardedProposal) -> None:
+        self.term = term
+        self.size = size
+        self.waiting = waiting
 
 
 class Submissions:
@@ -46,19 +65,33 @@ class Submissions:
 
     def __init__(self, raft: Raft, limits: ReplicaLimits) -> None:
         self._raft = raft
-        self._limits = limits
-        self._queue: Batch = []
-        self._batches: deque[Batch] = deque()
-        self._proposed: dict[int, ProposedBatch] = {}  # by index
+        self._max_batch_bytes = limits.max_batch_bytes
+        self._max_uncommitted_bytes = limits.max_uncommitted_bytes
+        self._max_forwarded_bytes = limits.max_forwarded_bytes
+        self._batches: list[_Batch] = []
+        self._is_held_up = False  # the last `propose` could not send all batches
+        self._proposed: dict[int, _ProposedEntry] = {}  # by index
         self._proposed_bytes = 0
-        self._forwarded: dict[int, ForwardedBatch] = {}  # by ticket of the request
+        self._forwarded: dict[int, _Batch] = {}  # by ticket of the request
         self._forwarded_bytes = 0
         self._next_forward = 1
-        self._outcomes: list[Outcome] = []
+        self._outcomes: list[Report] = []
 
-    def add(self, ticket: int, operation: Operation) -> None:
-        """Queues an operation until the next `propose`."""
-        self._queue.append((ticket, operation))
+    def add(self, ticket: int, operation: Operation, size: int) -> None:
+        """Queues an operation of `size` bytes until the next `propose`."""
+        opens_session = type(operation) is OpenSession
+        batch = self._batches[-1] if self._batches else None
+        if (
+            batch is None
+            or batch.size + size > self._max_batch_bytes
+            or (opens_session and batch.opens_session)
+        ):
+            batch = _Batch()
+            self._batches.append(batch)
+        batch.tickets.append(ticket)
+        batch.operations.append(operation)
+        batch.size += size
+        batch.opens_session |= opens_session
 
     def complete(self, ticket: int, result: OperationResult) -> None:
         """Reports the result of an operation that needs no entry."""
@@ -77,26 +110,26 @@ class Submissions:
         would encode and refuse them repeatedly.
         """
         if self._raft.is_leader:
-            return self._proposed_bytes < self._limits.max_uncommitted_bytes
-        return self._may_send and not self._batches
+            return self._proposed_bytes < self._max_uncommitted_bytes
+        return self._may_send and not self._is_held_up
 
     @property
     def _may_send(self) -> bool:
         if self._raft.is_leader:
             return not self._raft.is_transferring  # then the next leader gets the operations
-        return self._forwarded_bytes < self._limits.max_forwarded_bytes
+        return self._forwarded_bytes < self._max_forwarded_bytes
 
     @property
     def has_proposals(self) -> bool:
         """Whether `propose` would propose or forward anything now."""
-        return bool(self._queue or self._batches) and self._may_send
+        return bool(self._batches) and self._may_send
 
     @property
     def has_outcomes(self) -> bool:
         """Whether `take_outcomes` would return anything."""
         return bool(self._outcomes)
 
-    def take_outcomes(self) -> list[Outcome]:
+    def take_outcomes(self) -> list[Report]:
         """Returns the outcomes since the last call."""
         outcomes, self._outcomes = self._outcomes, []
         return outcomes
@@ -105,21 +138,23 @@ class Submissions:
 
     def propose(self, now: int) -> None:
         """Proposes the queued operations if this node leads, else forwards them to the leader."""
-        queue, self._queue = self._queue, []
-        self._batches += _batches(queue, self._limits.max_batch_bytes)
         while self._batches and self._may_send:
-            batch = self._batches.popleft()
-            tickets = tuple([ticket for ticket, _ in batch])
-            data = encode_batch(tuple([operation for _, operation in batch]))
-            if self._raft.is_leader:
-                if not self._propose(data, tickets, now):
-                    self._outcomes += [NotProposed(ticket) for ticket in tickets]
-            elif self._raft.forward(self._next_forward, data, now):
-                self._forwarded[self._next_forward] = ForwardedBatch(batch, len(data))
-                self._forwarded_bytes += len(data)
-                self._next_forward += 1
-            else:
-                self._outcomes += [NotProposed(ticket) for ticket in tickets]
+            batch = self._batches.pop(0)
+            if not self._send(batch, now):
+                self._outcomes += [NotProposed(ticket) for ticket in batch.tickets]
+        self._is_held_up = bool(self._batches)
+
+    def _send(self, batch: _Batch, now: int) -> bool:
+        data = encode_batch(tuple(batch.operations))
+        if self._raft.is_leader:
+            return self._propose(data, batch.tickets, now)
+        if not self._raft.forward(self._next_forward, data, now):
+            return False
+        batch.size = len(data)
+        self._forwarded[self._next_forward] = batch
+        self._forwarded_bytes += batch.size
+        self._next_forward += 1
+        return True
 
     def propose_forwarded(self, proposal: ForwardedProposal, now: int) -> None:
         """Proposes a batch of another node, or refuses it.
@@ -129,13 +164,13 @@ class Submissions:
         if not is_valid_batch(proposal.data) or not self._propose(proposal.data, proposal, now):
             self._raft.answer_forward(proposal, None)
 
-    def _propose(self, data: bytes, waiting: tuple[int, ...] | ForwardedProposal, now: int) -> bool:
-        if self._proposed_bytes >= self._limits.max_uncommitted_bytes:
+    def _propose(self, data: bytes, waiting: list[int] | ForwardedProposal, now: int) -> bool:
+        if self._proposed_bytes >= self._max_uncommitted_bytes:
             return False
         entry = self._raft.propose(data, now)
         if entry is None:
             return False
-        self._proposed[entry.index] = ProposedBatch(entry.term, len(data), waiting)
+        self._proposed[entry.index] = _ProposedEntry(entry.term, len(data), waiting)
         self._proposed_bytes += len(data)
         return True
 
@@ -148,34 +183,32 @@ class Submissions:
             return
         self._proposed_bytes -= proposed.size
         is_ours = proposed.term == entry.term and entry.kind is EntryKind.DATA
-        match proposed.waiting:
-            case ForwardedProposal() as proposal:
-                self._raft.answer_forward(proposal, encode_results(results) if is_ours else None)
-            case tickets if is_ours:
-                self._complete(tickets, results, from_peer=False)
-            case tickets:  # another entry is committed at this index, so ours never will be
-                self._outcomes += [NotProposed(ticket) for ticket in tickets]
+        waiting = proposed.waiting
+        if not isinstance(waiting, list):
+            self._raft.answer_forward(waiting, encode_results(results) if is_ours else None)
+        elif is_ours:
+            self._complete(waiting, results, from_peer=False)
+        else:  # another entry is committed at this index, so ours never will be
+            self._outcomes += [NotProposed(ticket) for ticket in waiting]
 
     def forward_ended(self, outcome: ForwardOutcome) -> None:
         """Reports the leader's answer to a forwarded batch, or that there is none."""
-        forwarded = self._forwarded.pop(outcome.ticket)
-        self._forwarded_bytes -= forwarded.size
-        batch = forwarded.batch
+        batch = self._forwarded.pop(outcome.ticket)
+        self._forwarded_bytes -= batch.size
         match outcome:
             case ForwardAnswered(data=data) if (results := _results_of(batch, data)) is not None:
-                self._complete([ticket for ticket, _ in batch], results, from_peer=True)
+                self._complete(batch.tickets, results, from_peer=True)
             case ForwardAnswered() | ForwardRefused() | ForwardLost():
                 # After a refusal too: the network may have delivered the request twice, and the
                 # other copy may be in the log.
-                self._outcomes += [Interrupted(ticket) for ticket, _ in batch]
+                self._outcomes += [Interrupted(ticket) for ticket in batch.tickets]
 
     def _complete(
-        self, tickets: Sequence[int], results: Sequence[OperationResult], *, from_peer: bool
+        self, tickets: list[int], results: tuple[OperationResult, ...], *, from_peer: bool
     ) -> None:
-        self._outcomes += [
-            Completed(ticket, result, from_peer)
-            for ticket, result in zip(tickets, results, strict=True)
-        ]
+        assert len(results) == len(tickets)
+        for position, ticket in enumerate(tickets):
+            self._outcomes.append(Completed(ticket, results[position], from_peer))
 
     def interrupt_if_deposed(self) -> None:
         """Reports entries of an earlier leadership as interrupted.
@@ -195,38 +228,19 @@ class Submissions:
         for index in [index for index, p in self._proposed.items() if p.term != except_term]:
             proposed = self._proposed.pop(index)
             self._proposed_bytes -= proposed.size
-            if not isinstance(proposed.waiting, ForwardedProposal):
+            if isinstance(proposed.waiting, list):
                 self._outcomes += [Interrupted(ticket) for ticket in proposed.waiting]
 
 
-def _batches(queue: Batch, max_bytes: int) -> list[Batch]:
-    """Splits operations into batches, in order, each with at most one `OpenSession`."""
-    batches: list[Batch] = []
-    size = max_bytes
-    opens = False
-    for item in queue:
-        is_open = isinstance(item[1], OpenSession)
-        bytes_ = operation_bytes(item[1])
-        if size + bytes_ > max_bytes or (opens and is_open):
-            batches.append([])
-            size, opens = 0, False
-        batches[-1].append(item)
-        size += bytes_
-        opens = opens or is_open
-    return batches
-
-
-def _results_of(batch: Batch, data: bytes) -> tuple[OperationResult, ...] | None:
+def _results_of(batch: _Batch, data: bytes) -> tuple[OperationResult, ...] | None:
     """Decodes another node's results; None if they do not fit this batch."""
     try:
         results = decode_results(data)
     except DecodeError:
         return None
-    if len(results) != len(batch):
+    if len(results) != len(batch.operations):
         return None
-    fit = all(
-        _fits(result, operation) for result, (_, operation) in zip(results, batch, strict=True)
-    )
+    fit = all(map(_fits, results, batch.operations))
     return results if fit else None
 
 

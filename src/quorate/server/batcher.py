@@ -10,9 +10,11 @@ Requests are submitted as soon as no client has sent anything between two turns,
 `MAX_WAIT_US`. With few clients nothing waits.
 """
 
-MAX_WAIT_US = 500
+from typing import Final
+
+MAX_WAIT_US: Final = 500
 """The longest time that a request waits for those of other clients."""
-FEW_CLIENTS = 3
+FEW_CLIENTS: Final = 3
 """After a turn with at most this many replies, requests do not wait."""
 
 

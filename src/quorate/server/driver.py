@@ -9,7 +9,7 @@ sending, their requests wait briefly, to form a batch (`server.batcher`).
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
@@ -17,7 +17,7 @@ from quorate.node.backup_jobs import BackupResult
 from quorate.node.node import Node
 from quorate.protocol.comparison_status import Quarantine
 from quorate.protocol.replies import Reply
-from quorate.raft.configuration import Membership, NodeId
+from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.replica.ready import ReplicaReady
@@ -31,9 +31,9 @@ from quorate.server.process.leadership_log import LeadershipLog
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 
-HAND_OVER_AFTER_S = 0.25
+HAND_OVER_AFTER_S: Final = 0.25
 """After this time, a stopping leader hands its leadership over even if clients still wait."""
-CLIENT_CLOSE_GRACE_S = 0.25
+CLIENT_CLOSE_GRACE_S: Final = 0.25
 """How long a stopping node waits for clients to close their connections after the last reply.
 
 Idle clients may not notice the end of the connection.
@@ -131,11 +131,13 @@ class Driver:
         self._relay = RelayClient(tls, self._relay_answered)
         self._leadership = LeadershipLog(node.raft)
         self._membership = node.raft.membership
+        self._settled: Configuration | None = None  # that of `_membership`, once it is committed
         self._clients = Clients(
             node.gateway, on_data=self._client_sent, on_event=self._schedule_turn
         )
         self._batcher = Batcher()
         self._level = 1
+        self._highest_level = node.level.levels.highest
         self._is_log_empty = node.raft.last_index == 0
         self._needs_turn = False
         self._is_check_scheduled = False
@@ -379,7 +381,7 @@ class Driver:
             self._is_log_empty = False
             self._peers.log_begun()
         level = self._node.level
-        if self._level < level.levels.highest and level.present != self._level:
+        if self._level < self._highest_level and level.present != self._level:
             self._level = level.present
             self._peers.level_raised(self._level)
         self._leadership.note()
@@ -402,9 +404,10 @@ class Driver:
 
     def _note_membership(self) -> None:
         raft, known = self._node.raft, self._membership
-        if known.is_committed and raft.configuration is known.configuration:
+        if raft.configuration is self._settled:
             return
         self._membership = raft.membership
+        self._settled = raft.configuration if self._membership.is_committed else None
         if self._membership != known:
             self._peers.members_changed(self._membership)
 

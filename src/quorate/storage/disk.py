@@ -16,9 +16,9 @@ must not be read or written, and `DiskFailedError` for any other error of the di
 the content of the file concerned is undefined, as after a crash.
 """
 
-from typing import Protocol
+from typing import Final, Protocol
 
-SECTOR_SIZE = 512
+SECTOR_SIZE: Final = 512
 """A disk writes this many bytes, at a multiple of it, entirely or not at all."""
 
 

@@ -31,14 +31,15 @@ from quorate.storage.disk import SECTOR_SIZE, Readable
 
 MAGIC: Final = b"QFRM"
 _FIELDS: Final = struct.Struct("<4sIQI")
-_CHECKSUMS: Final = struct.Struct("<II")
-_HEADER = struct.Struct("<4xIQIII")
+_pack_fields: Final = _FIELDS.pack
+_pack_checksums: Final = struct.Struct("<II").pack
+_HEADER: Final = struct.Struct("<4xIQIII")
 HEADER_SIZE: Final = _HEADER.size
 """Bytes before the contents."""
 MAX_CONTENTS: Final = 2**32 - 1
 """The largest value of the length field."""
 
-_ZERO_SECTOR = bytes(SECTOR_SIZE)
+_ZERO_SECTOR: Final = bytes(SECTOR_SIZE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +108,10 @@ def encode_frame(contents: bytes, *, sequence: int, offset: int) -> bytes:
         offset: the position in the file, as returned by `frame_offset`.
     """
     assert len(contents) <= MAX_CONTENTS
-    fields = _FIELDS.pack(MAGIC, len(contents), sequence, _blank_sectors(contents, offset))
+    fields = _pack_fields(MAGIC, len(contents), sequence, _blank_sectors(contents, offset))
     header_checksum = crc32c.value(fields)
     checksum = crc32c.extend(header_checksum, contents)
-    return b"".join((fields, _CHECKSUMS.pack(header_checksum, checksum), contents))
+    return b"".join((fields, _pack_checksums(header_checksum, checksum), contents))
 
 
 def encode_large_frame(
@@ -139,12 +140,12 @@ def encode_large_frame(
         + _count_zero_sectors(data, first, last)
         + _blank_sectors(data[last:] + tail, SECTOR_SIZE - HEADER_SIZE)
     )
-    fields = _FIELDS.pack(MAGIC, length, sequence, blank)
+    fields = _pack_fields(MAGIC, length, sequence, blank)
     header_checksum = crc32c.value(fields)
     checksum = header_checksum
     for part in (head, data, tail):
         checksum = crc32c.extend(checksum, part)
-    return fields + _CHECKSUMS.pack(header_checksum, checksum) + head, data, tail
+    return fields + _pack_checksums(header_checksum, checksum) + head, data, tail
 
 
 def scan_frames(data: bytes) -> FrameScan:

@@ -10,6 +10,7 @@ not change it. So a snapshot always lowers it, and it can be held below a bound.
 """
 
 from bisect import bisect_left, bisect_right
+from typing import Final
 
 from quorate.codec.large import record_size
 from quorate.codec.log import SegmentHeader, StartRecord, WriteRecord, encode_record
@@ -87,7 +88,7 @@ class LiveLog:
             encoded_size: its size without a frame.
             segment: the number of the segment that holds it.
         """
-        if isinstance(record, StartRecord):
+        if type(record) is StartRecord:
             self._move_start(record)
             record = record.write
             encoded_size = record_size(record)
@@ -171,5 +172,5 @@ def _size_without_entries(term: int, voted_for: NodeId | None) -> int:
     return len(encode_record(WriteRecord(term, voted_for, ())))
 
 
-_FRAMING_SIZE = HEADER_SIZE + _size_without_entries(0, None)
+_FRAMING_SIZE: Final = HEADER_SIZE + _size_without_entries(0, None)
 """The overhead, in bytes, of an entry that has a frame to itself."""

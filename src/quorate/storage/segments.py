@@ -10,6 +10,7 @@ This module does not know what a log holds; `wal` and `recovery` do.
 """
 
 import re
+from typing import Final
 
 from quorate.codec.large import Parts
 from quorate.codec.log import SegmentHeader, encode_record
@@ -19,17 +20,17 @@ from quorate.storage.frames import HEADER_SIZE, encode_frame, encode_large_frame
 
 FORMAT_VERSION = 2
 """The version of the log's format, in each segment's header."""
-DEFAULT_SEGMENT_SIZE = 16 * 1024 * 1024
+DEFAULT_SEGMENT_SIZE: Final = 16 * 1024 * 1024
 """Bytes of a segment. A larger frame gets one of its own, which grows with it."""
-MIN_SEGMENT_SIZE = 1024 * 1024
+MIN_SEGMENT_SIZE: Final = 1024 * 1024
 """The smallest size of a segment, however short the log is kept: each costs several syncs."""
-LARGE_FRAME_BYTES = 256 * 1024
+LARGE_FRAME_BYTES: Final = 256 * 1024
 """From this average frame size on, writing zeros first costs more than it saves in their syncs."""
 
-SPARE = "wal.spare"
-FRESH = "wal.fresh"
+SPARE: Final = "wal.spare"
+FRESH: Final = "wal.fresh"
 
-_NAME = re.compile(r"(\d{10})\.wal")
+_NAME: Final = re.compile(r"(\d{10})\.wal")
 
 
 def segment_name(number: int) -> str:

@@ -10,6 +10,8 @@ A write may move the beginning of the log. Once it is synced, segments without a
 removed, because the header of each later segment repeats the rest of their contents.
 """
 
+from typing import Final
+
 from quorate.codec.large import encode_record_parts, has_large_entry
 from quorate.codec.log import SegmentHeader, StartRecord, WriteRecord, encode_record
 from quorate.raft.ready import LogWrite
@@ -32,8 +34,8 @@ from quorate.storage.segments import (
     size_for,
 )
 
-_BEGINNING = LogStart(index=0, term=0)
-_FIRST_HEADER = SegmentHeader(FORMAT_VERSION, 0, None, _BEGINNING, _BEGINNING.index)
+_BEGINNING: Final = LogStart(index=0, term=0)
+_FIRST_HEADER: Final = SegmentHeader(FORMAT_VERSION, 0, None, _BEGINNING, _BEGINNING.index)
 
 
 def empty_segment() -> bytes:

@@ -2,15 +2,15 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from quorate.node.monitoring.histogram import Histogram
 from quorate.protocol.status import DiskStatus
 
-SLOW_WRITE_US = 100_000
-SLOW_BYTES_PER_US = 32
+SLOW_WRITE_US: Final = 100_000
+SLOW_BYTES_PER_US: Final = 32
 """A write is allowed one more microsecond per this many bytes before it counts as slow."""
-WINDOW_US = 60_000_000
+WINDOW_US: Final = 60_000_000
 """How long a slow write is remembered."""
 
 

@@ -11,6 +11,7 @@ messages change nothing, so that a command gets three attempts in its default ti
 """
 
 from collections import deque
+from typing import Final
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.deadlines import earliest
@@ -26,9 +27,9 @@ from quorate.raft.ready import (
 from quorate.raft.records import SentForward, SentReadIndex
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
-MAX_TIMED_OUT = 1024
+MAX_TIMED_OUT: Final = 1024
 """How many proposals that have timed out are remembered, to recognise late answers."""
-MAX_FORWARD_BACKOFF = 16
+MAX_FORWARD_BACKOFF: Final = 16
 """The timeout of forwarded proposals grows to at most this multiple of `forward_timeout_us`."""
 
 
@@ -42,7 +43,9 @@ class RemoteCalls:
 
     def __init__(self, outbox: Outbox, settings: Settings) -> None:
         self._outbox = outbox
-        self._settings = settings
+        self._read_timeout_us = settings.append_timeout_us
+        self._shortest_timeout_us = settings.forward_timeout_us
+        self._large_entry_bytes = settings.large_entry_bytes
         self._reads: list[int] = []
         self._asked: SentReadIndex | None = None
         self._forwards: dict[int, SentForward] = {}
@@ -72,7 +75,7 @@ class RemoteCalls:
             return
         request_id = self._outbox.take_id()
         self._asked = SentReadIndex(
-            request_id, len(self._reads), leader, now + self._settings.append_timeout_us
+            request_id, len(self._reads), leader, now + self._read_timeout_us
         )
         self._outbox.send(leader, ReadIndex(request_id, term))
 
@@ -112,9 +115,9 @@ class RemoteCalls:
             self._backoff_term, self._backoff_us = term, 0
             self._timed_out.clear()
         request_id = self._outbox.take_id()
-        is_large = len(data) > self._settings.large_entry_bytes
+        is_large = len(data) > self._large_entry_bytes
         extra_us = len(data) // SLOWEST_DISK_BYTES_PER_US if is_large else 0
-        self._forward_timeout_us = self._settings.forward_timeout_us + extra_us
+        self._forward_timeout_us = self._shortest_timeout_us + extra_us
         expires_at = now + self._forward_timeout_us
         self._forwards[request_id] = SentForward(ticket, leader, term, expires_at)
         self._outbox.send(leader, Forward(request_id, term, data))
@@ -125,11 +128,11 @@ class RemoteCalls:
         if forwarded is None:
             if answer.id in self._timed_out:
                 self._timed_out.remove(answer.id)
-                self._set_timeout(2 * (self._settings.forward_timeout_us + self._backoff_us))
+                self._set_timeout(2 * (self._shortest_timeout_us + self._backoff_us))
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
-        took_us = now - forwarded.expires_at + self._settings.forward_timeout_us
+        took_us = now - forwarded.expires_at + self._shortest_timeout_us
         self._set_timeout(2 * took_us)
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
@@ -155,7 +158,7 @@ class RemoteCalls:
         return list(lost.values())
 
     def _set_timeout(self, timeout_us: int) -> None:
-        shortest_us = self._settings.forward_timeout_us
+        shortest_us = self._shortest_timeout_us
         self._backoff_us = max(0, min(timeout_us, MAX_FORWARD_BACKOFF * shortest_us) - shortest_us)
 
     def postpone_forwards(self, now: int) -> None:

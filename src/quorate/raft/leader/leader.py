@@ -4,6 +4,7 @@ It exists only while the server leads.
 """
 
 from collections.abc import Set as AbstractSet
+from typing import Final
 
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.deadlines import earliest
@@ -31,18 +32,18 @@ from quorate.raft.ready import ChunkToSend, FollowerState
 from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
-STANDSTILL_TIMEOUTS = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
+STANDSTILL_TIMEOUTS: Final = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
 """The leader stops waiting for a follower that makes no progress for this many append timeouts.
 
 By then an answer to a snapshot chunk would be ignored anyway.
 """
 
-COMMIT_NOTICE_US = 1_000
+COMMIT_NOTICE_US: Final = 1_000
 """A follower that wants commits gets the commit index when none has followed for this time.
 
 Until then a new entry may carry it, so a busy leader sends no further message.
 """
-QUIET_US = 10_000
+QUIET_US: Final = 10_000
 """A commit after a pause of this length is reported at once: no entry is likely to follow."""
 
 
@@ -103,6 +104,8 @@ class Leader:
         self._carrying = carrying
         self._quarantined_peers = quarantined_peers
         self._settings = settings
+        self._heartbeat_interval_us = settings.heartbeat_interval_us
+        self._max_in_flight = settings.max_appends_in_flight
         self._large_entry_bytes = settings.large_entry_bytes
         self._persistence = persistence
         self._outbox = outbox
@@ -323,8 +326,7 @@ class Leader:
             return True
         if peer in self._spares.nodes:
             return False
-        max_in_flight = self._settings.max_appends_in_flight
-        return self._may_lack_entries(progress) and progress.may_send(max_in_flight)
+        return self._may_lack_entries(progress) and progress.may_send(self._max_in_flight)
 
     def send_pending(self, commit_index: int, now: int) -> None:
         """Sends each follower the entries that it lacks, as its window allows, or a heartbeat."""
@@ -378,7 +380,7 @@ class Leader:
         due = earliest(due, self._notice_at)
         for peer, progress in self.progress.items():
             if progress.last_sent_at is not None:
-                heartbeat = progress.last_sent_at + self._settings.heartbeat_interval_us
+                heartbeat = progress.last_sent_at + self._heartbeat_interval_us
                 due = earliest(due, heartbeat)
             if peer not in self._carrying:
                 due = earliest(due, progress.deadline())
@@ -388,9 +390,7 @@ class Leader:
 
     def _send_entries(self, peer: NodeId, progress: Progress, commit_index: int, now: int) -> None:
         log = self._persistence.log
-        while self._may_lack_entries(progress) and progress.may_send(
-            self._settings.max_appends_in_flight
-        ):
+        while self._may_lack_entries(progress) and progress.may_send(self._max_in_flight):
             previous = progress.next_index - 1
             previous_term = log.term_at(previous)
             assert previous_term is not None, "else it needs a snapshot"
@@ -436,7 +436,7 @@ class Leader:
         # when the leader has already discarded the next log entry that it needs to send" (§7).
         if progress.needed_index:
             return True
-        return progress.next_index <= self._persistence.log.start.index
+        return progress.next_index < self._persistence.log.first_index
 
     def _send_chunk(self, peer: NodeId, progress: Progress, now: int) -> None:
         """Sends the next chunk of a snapshot, if there is one and no chunk is in flight."""
@@ -510,7 +510,7 @@ class Leader:
     def _heartbeat_is_due(self, progress: Progress, now: int) -> bool:
         if progress.last_sent_at is None:
             return True
-        return now >= progress.last_sent_at + self._settings.heartbeat_interval_us
+        return now >= progress.last_sent_at + self._heartbeat_interval_us
 
     def _followers_to_ask(self, now: int, *, asks_all: bool) -> list[NodeId]:
         """Returns the followers to ask for the round of reads, except those already asked.
@@ -524,7 +524,7 @@ class Leader:
         unasked: list[tuple[int, NodeId]] = []
         for peer, progress in self.progress.items():
             silent_us = now - progress.last_contact_at
-            is_silent = silent_us > 2 * self._settings.heartbeat_interval_us
+            is_silent = silent_us > 2 * self._heartbeat_interval_us
             if progress.is_cut_off or is_silent or not configuration.is_voter(peer):
                 continue
             if progress.last_sent_id >= first_id:
@@ -688,7 +688,7 @@ class Leader:
         self.reads.begin(
             read_index=commit_index,
             first_id=self._outbox.next_id,
-            ask_all_at=now + self._settings.heartbeat_interval_us // 10,
+            ask_all_at=now + self._heartbeat_interval_us // 10,
         )
 
     def is_confirmed_by_request_of(self, peer: NodeId) -> bool:

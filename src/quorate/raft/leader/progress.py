@@ -16,11 +16,13 @@ the log in rounds (dissertation §4.2.1). Each round ends at the commit index th
 when the round began. The follower has caught up when a round leaves little to send.
 """
 
+from typing import Final
+
 from quorate.raft.deadlines import earliest
 from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.records import SentAppend
 
-MAX_EXPIRED_PROBES = 8
+MAX_EXPIRED_PROBES: Final = 8
 """How many of the latest timed-out probes are remembered."""
 
 

@@ -6,17 +6,18 @@ then grows, because a slow link or disk would otherwise get every chunk twice.
 """
 
 from collections import deque
+from typing import Final
 
 from quorate.raft.records import SentChunk, TransferProgress
 from quorate.raft.snapshot import SnapshotMetadata
 
-MAX_REMEMBERED_CHUNKS = 8
+MAX_REMEMBERED_CHUNKS: Final = 8
 """How many of the newest requests to a follower may still be answered."""
 
-MAX_BACKOFF = 4
+MAX_BACKOFF: Final = 4
 """The timeout of a chunk grows at most by this factor."""
 
-STUCK_AFTER_REPEATS = 4
+STUCK_AFTER_REPEATS: Final = 4
 """After this many repetitions of a chunk, its snapshot may have been removed from the disk."""
 
 

@@ -11,10 +11,12 @@ If the first entry of a period is not committed at its end, a disk or a link is 
 followers might have helped. Then no follower is spare for `PAUSE_US`.
 """
 
+from typing import Final
+
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.leader.progress import Progress
 
-PAUSE_US = 200_000
+PAUSE_US: Final = 200_000
 """How long all followers get entries at once after batching has delayed a commit."""
 
 

@@ -14,17 +14,18 @@ import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from quorate.raft.ready import LogWrite
 from quorate.server.disk.disk_thread import DiskThread
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.store import Store
 
-SLOW_SYNC_S = 0.010
+SLOW_SYNC_S: Final = 0.010
 """After a write that took longer, the next ones go to the thread."""
-QUICK_WRITES = 64
+QUICK_WRITES: Final = 64
 """After this many quick writes in a row in the thread, writes return to the event loop."""
-RETRY_PREPARATION_S = 5.0
+RETRY_PREPARATION_S: Final = 5.0
 """The pause before a segment is prepared again after the disk was full."""
 
 
