@@ -215,6 +215,63 @@ def test_number_of_words_has_a_limit_at_level_6_only(name):
         assert run(script, count, host=EchoHost(x=True)) == 1
 
 
+NO_WORDS = "nil, true, {}, type, cjson.null, coroutine.create(function() end), coroutine.running()"
+
+
+@pytest.mark.parametrize("name", ["redis.call", "redis.acl_check_cmd"])
+@pytest.mark.parametrize("others", [1, 300])
+def test_only_strings_and_numbers_are_words(name, others):
+    script = f"""return coroutine.wrap(function()
+          local values, errors = {{{NO_WORDS}}}, {{}}
+          for i = 1, 7 do errors[i] = select(2, pcall({name}, 'x', values[i], unpack(ARGV))) end
+          return errors
+        end)()"""
+    host = EchoHost(x=True)
+    text = b"ERR Lua redis lib command arguments must be strings or integers"
+    assert run(script, *[b"x"] * others, host=host) == [text] * 7
+    assert not host.calls
+
+
+@pytest.mark.parametrize("count", [0, 1, 3, 5, 8, 63, 64, 65])
+def test_tables_with_holes_have_the_length_that_they_had_at_level_6(count):
+    """At level 6 they are filled item by item, as in Redis."""
+    script = """local lengths = {}
+        for i = 1, #ARGV do
+          local reply = redis.call('x')
+          reply[i], ARGV[i] = nil, i % 3 > 0 and ARGV[i] or nil
+          lengths[i] = {#reply, #ARGV}
+        end
+        return lengths"""
+    words = [b"x"] * count
+    expected = run_at_level_6(script, *words, host=Level6Host(x=words))
+    assert run(script, *words, host=EchoHost(x=words)) == expected
+
+
+SHORTCUTS = """local text = getmetatable('')
+    local values = {nil, false, 2, 0/0, '3', 'x', '', {7}, setmetatable({}, text), redis,
+      setmetatable({}, {__concat = function() return 'c' end, __add = function() return 1 end})}
+    local low, spread, add, results = math.min, unpack, table.insert, {}
+    local function show(...)
+      for i = 1, select('#', ...) do results[#results + 1] = tostring((select(i, ...))) end
+    end
+    for i = 1, 11 do for j = 1, 11 do
+      show(pcall(function(a, b) return %s end, values[i], values[j]))
+    end end
+    return results"""
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        *("a + b", "-a", "a .. b", "a .. 'x' .. b", "a .. b .. '' .. a"),
+        *("low(a, b)", "math.max(a, b)", "spread(a)", "spread(a, b)", "add(a, b), #a"),
+        "(function() a.x = b a.__newindex = b return a.x end)()",
+    ],
+)
+def test_shortcuts_give_the_results_of_level_6(expression):
+    assert run(SHORTCUTS % expression) == run_at_level_6(SHORTCUTS % expression)
+
+
 def test_python_is_called_at_any_depth_of_the_c_stack():
     script = """local function f()
         pcall(f) pcall(redis.call, 'x') pcall(redis.sha1hex, '') pcall(loadstring, '') end f()"""

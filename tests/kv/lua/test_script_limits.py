@@ -195,9 +195,12 @@ KEEPERS = {
     "local s = big() t[i] = coroutine.create(function() return s end) end",
     "nils": "local t = {} for i = 1, 1e9 do t[i] = {unpack(t, -7000, -1)} end",
     "code": "local t = {} for i = 1, 1e9 do t[i] = loadstring('return [[' .. big() .. ']]') end",
+    "late closures": "local t for i = 1, 1e9 do local f if not i then f = function() end end "
+    "local u = t t = function() return u end end",
     "one string": "local s = ('x'):rep(1e7)",
     "doubling": "local s = 'x' while true do s = s .. s end",
     "words": f"local s = big() redis.call('x'{', s' * 100})",
+    "few words": "local s = big():rep(9) redis.call('x', s, s, s, s, s, s, s, s, s, s)",
     "result": "local s, t = big(), {} for i = 1, 100 do t[i] = s end return t",
     "reply": "pcall(redis.pcall, 'long')",
     "replies": "local t = {} for i = 1, 1e9 do t[i] = redis.call('many') end",

@@ -10,5 +10,6 @@ change to their code, or to a price, therefore needs a new level. Each level has
 its own, and `host.Rules` names the files that differ.
 
 The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the table
-`redis`, and a run) and `limits/` (what each level counts).
+`redis`, and a run) and `limits/` (what each level counts). A file with a name that ends in `6` is
+loaded only at level 6.
 """

@@ -47,6 +47,7 @@ local function write_items(list, length, kind, items, depth)
       count = count + (kind == "map" and 2 or 1)
     end
   end
+  charge(ITEM_UNITS * count)
   list[place] = count
   return length
 end
@@ -78,9 +79,9 @@ local function may_have_field(value)
 end
 
 function write(list, length, value, depth)
-  local kind, size = type(value), 0
+  local kind = type(value)
   if kind == "string" then
-    size = #value
+    text_bytes = text_bytes + #value
   elseif kind == "table" then
     return may_have_field(value) and write_by_field(list, length, value, depth)
       or write_items(list, length, "array", value, depth + 1)
@@ -89,8 +90,7 @@ function write(list, length, value, depth)
   elseif kind ~= "number" then
     value = value == true and 1
   end
-  charge(ITEM_UNITS + size / 8)
-  text_bytes, list[length + 1] = text_bytes + size, value
+  list[length + 1] = value
   return length + 1
 end
 
@@ -98,6 +98,7 @@ function sandbox.flatten(value)
   text_bytes = 0
   local list = { false } -- the slot saves most results a resize
   local bytes = write(list, 0, value, 0) * ITEM_BYTES + text_bytes
+  charge(text_bytes / 8)
   if bytes > SMALL_BYTES then sandbox.make_room(bytes) end
   return list
 end

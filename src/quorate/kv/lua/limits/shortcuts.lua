@@ -37,11 +37,11 @@ function guards.store_at_constant(target, key, value)
   end
 end
 
+-- An error names a function as the script has called it. A tail call would hide that name.
 local function returned(...)
   return ...
 end
 
--- A tail call would hide the name by which the script has called the function from its errors.
 local unpack_range = globals.unpack
 function globals.unpack(...)
   local list, first, last = ...
@@ -60,5 +60,16 @@ function globals.table.insert(...)
     insert(...)
   else
     rawset(list, #list + 1, value)
+  end
+end
+
+for name, direction in pairs({ max = 1, min = -1 }) do
+  local of_any = globals.math[name]
+  globals.math[name] = function(...)
+    local one, other = ...
+    if select("#", ...) ~= 2 or type(one) ~= "number" or type(other) ~= "number" then
+      return (of_any(...))
+    end
+    return other * direction > one * direction and other or one
   end
 end
