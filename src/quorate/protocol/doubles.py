@@ -4,9 +4,10 @@ import math
 import re
 from typing import Final
 
+from quorate.protocol.integers import plain_number
+
 _LONGEST: Final = 5 * 1024
 _LARGEST_WHOLE: Final = 2.0**62
-_PLAIN_DIGITS: Final = 20
 _number: Final = re.compile(
     rb"[+-]?(?:([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]+)?"
     rb"|0x([0-9a-f]+(?:\.[0-9a-f]*)?|\.[0-9a-f]+)(?:p[+-]?[0-9]+)?|inf|infinity)",
@@ -21,8 +22,9 @@ def parse_double(text: bytes, *, may_saturate: bool = False) -> float | None:
         text: the number, without blanks.
         may_saturate: whether a number out of range gives zero or an infinity, instead of None.
     """
-    if len(text) <= _PLAIN_DIGITS and text.isdigit():  # by far the most frequent
-        return float(text)
+    whole = plain_number(text)
+    if whole >= 0:  # by far the most frequent
+        return float(whole)
     found = _number(text) if len(text) <= _LONGEST else None
     if found is None:
         return None

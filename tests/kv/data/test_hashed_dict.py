@@ -1,11 +1,12 @@
 """A `HashedDict` is compared with a dict, and its walks with copies of that dict."""
 
 import random
+import weakref
 from collections import Counter
 from itertools import pairwise
 from zlib import crc32
 
-from hypothesis import settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from tests.kv.examples import few_examples
@@ -79,6 +80,36 @@ def test_freed_in_steps_that_become_smaller():
     assert freed[0] == 30
     assert freed[-1] <= LAST_TAKEN
     assert sum(map(len, walk)) == MANY
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from([b"", b"key", b"long" * 99]), st.booleans(), st.none() | st.integers()
+        )
+    )
+)
+def test_last_key_is_not_answered_from_an_outdated_lookup(changes):
+    values, twin = HashedDict(), {}
+    for key, uses_copy, value in changes:
+        assert (values.get(key), values.hash_of(key)) == (twin.get(key), crc32(key))
+        changed = bytes(bytearray(key)) if uses_copy else key
+        if value is None:
+            assert values.pop(changed) == twin.pop(key, None)
+        else:
+            assert values.set(changed, value) == twin.get(key)
+            twin[key] = value
+        assert values.get(key) == twin.get(key)
+
+
+def test_freed_value_is_not_kept_alive_by_the_last_lookup():
+    for free in (lambda each: each.pop(b"key"), lambda each: each.take(1), HashedDict.release):
+        values, value = HashedDict(), set()
+        values.set(b"key", value)
+        reference = weakref.ref(value)
+        del value
+        free(values)
+        assert reference() is None
 
 
 class Life(RuleBasedStateMachine):

@@ -2,13 +2,16 @@
 
 from typing import Final
 
+from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
+
 NEVER: Final = 2**63
 """Later than any deadline."""
 
 
 def shifted(time_ms: int, shift_ms: int) -> int:
     """Returns a time as a Unix time for clients, which accept no integer of more than 64 bits."""
-    return min(time_ms + shift_ms, NEVER - 1)
+    date_ms = time_ms + shift_ms
+    return date_ms if fits_64_bits(date_ms) else min(date_ms, MAX_INTEGER)
 
 
 class Clock:

@@ -19,7 +19,6 @@ from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.notifier import EventClass, Notifier
 from quorate.kv.data.packing import (
-    DEADLINE_BYTES,
     KEY_BYTES,
     Expiring,
     Kept,
@@ -152,15 +151,8 @@ class Database:
         self._events.key_changed(key)
         if self._notifier.classes:
             self._report_if_new(key, value)
-        if type(value) is not bytes:
+        if type(value) is not bytes or deadline_ms is not None:
             self._replace(key, self._values.get(key), value, deadline_ms)
-            return
-        if deadline_ms is not None:
-            old = self._values.set(key, Expiring(value, deadline_ms))
-            self._move_deadline(key, old, deadline_ms)
-            self._grow(KEY_BYTES + DEADLINE_BYTES + 2 * len(key) + len(value))
-            if old is not None:
-                self._uncount(key, old)
             return
         old = self._values.set(key, value)
         if type(old) is bytes:  # by far the most frequent

@@ -76,7 +76,7 @@ class EventStream:
 
     def add(self, event: Event) -> None:
         if self.has_listener:
-            is_held = isinstance(event, Change) and self._journal.is_open
+            is_held = self._journal.is_open and isinstance(event, Change)
             (self.held if is_held else self._ready).append(event)
 
     def add_unless_repeated(self, event: Event) -> None:

@@ -45,7 +45,7 @@ _MAX_DEPTH: Final = 20
 """A bucket that shares this many bits of the hash is not split any more."""
 _LONG_KEY_BYTES: Final = PART_STRING_BYTES // BUCKET_KEYS
 _REMEMBERED_KEY_BYTES: Final = 256
-"""A longer key is not kept alive for its hash."""
+"""A longer key is not remembered, because that could keep its memory in use."""
 
 ValueT = TypeVar("ValueT")
 
@@ -71,6 +71,7 @@ class HashedDict(Generic[ValueT]):
         "_directory",
         "_last_hash",
         "_last_key",
+        "_last_value",
         "_length",
         "_ranks",
         "_shift",
@@ -81,14 +82,15 @@ class HashedDict(Generic[ValueT]):
     def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
         self._directory: list[dict[bytes, ValueT]] = [first or {}]
-        self._depths = bytearray(1)  # by place in the directory, how many bits a bucket shares
+        self._depths = [0]  # by place in the directory, how many bits a bucket shares
         self._shift = _HASH_BITS  # from a hash to its place
         self._deepest = 1  # how many buckets have one place
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
         self._ranks: Ranks | None = None  # from the first call of `key_at` on
-        self._last_key = b""
+        self._last_key: bytes | None = None
         self._last_hash = 0
+        self._last_value: ValueT | None = None
         self.key_bytes = length_of_few(first) if first else 0
 
     def copy(self) -> Self:
@@ -118,34 +120,38 @@ class HashedDict(Generic[ValueT]):
         """The hash for all keys of a bucket, with pause points if they are long."""
         return _hash_after_pause if self.key_bytes > _LONG_KEY_BYTES * self._length else crc32
 
-    def hash_of(self, key: bytes) -> int:
-        """Returns the hash of a key. It remembers the last one: a command uses a key many times."""
-        if key is self._last_key:
-            return self._last_hash
-        key_hash = crc32(key)
-        if len(key) <= _REMEMBERED_KEY_BYTES:
-            self._last_key, self._last_hash = key, key_hash
-        return key_hash
+    def _look_up(self, key: bytes) -> None:
+        """Finds the hash and the value of a key. A command uses its key many times in a row."""
+        if key is not self._last_key:
+            self._last_key = key if len(key) <= _REMEMBERED_KEY_BYTES else None
+            self._last_hash = crc32(key)
+            self._last_value = self._directory[self._last_hash >> self._shift].get(key)
 
-    def _bucket_of(self, key: bytes) -> dict[bytes, ValueT]:
-        return self._directory[self.hash_of(key) >> self._shift]
+    def _forget_last(self) -> None:
+        self._last_key = None
+        self._last_value = None
+
+    def hash_of(self, key: bytes) -> int:
+        """Returns the hash of a key, which need not exist."""
+        self._look_up(key)
+        return self._last_hash
 
     def __contains__(self, key: bytes) -> bool:
-        return key in self._bucket_of(key)
+        return self.get(key) is not None
 
     def get(self, key: bytes) -> ValueT | None:
         """Returns the value of a key, or None."""
-        return self._bucket_of(key).get(key)
+        self._look_up(key)
+        return self._last_value
 
     def set(self, key: bytes, value: ValueT) -> ValueT | None:
         """Sets the value of a key. Returns the old one, or None if there was none."""
-        key_hash = self.hash_of(key)
+        old, key_hash = self.get(key), self._last_hash
         place = key_hash >> self._shift
         bucket = self._directory[place]
         if self._walk is not None:
             self._copy_for_walk(place)
-        old = bucket.get(key)
-        bucket[key] = value
+        bucket[key] = self._last_value = value
         if old is None:
             self._length += 1
             self.key_bytes += len(key)
@@ -157,18 +163,19 @@ class HashedDict(Generic[ValueT]):
 
     def pop(self, key: bytes) -> ValueT | None:
         """Removes a key. Returns its value, or None if there was none."""
-        key_hash = self.hash_of(key)
+        value, key_hash = self.get(key), self._last_hash
+        if value is None:
+            return None
         place = key_hash >> self._shift
         bucket = self._directory[place]
-        if key not in bucket:
-            return None
         if self._walk is not None:
             self._copy_for_walk(place)
         self._length -= 1
         self.key_bytes -= len(key)
         if self._ranks is not None:
             self._ranks.remove(self._leaf(place), key_hash, key)
-        value = bucket.pop(key)
+        del bucket[key]
+        self._last_value = None
         if len(bucket) <= MERGED_KEYS and len(bucket) % _POPS_PER_MERGE == 0:
             self._merge(place)
         return value
@@ -187,14 +194,14 @@ class HashedDict(Generic[ValueT]):
         """Enters a bucket in the directory, from its first place on."""
         places = 1 << (_HASH_BITS - self._shift - depth)
         self._directory[first : first + places] = [bucket] * places
-        self._depths[first : first + places] = bytes([depth]) * places
+        self._depths[first : first + places] = [depth] * places
         if places == 1:
             self._deepest += 1
 
     def _split(self, place: int) -> None:
         if self._depths[place] == _HASH_BITS - self._shift:
             self._directory = [each for each in self._directory for _ in (0, 1)]
-            self._depths = bytearray([each for each in bytes(self._depths) for _ in (0, 1)])
+            self._depths = [each for each in self._depths for _ in (0, 1)]
             self._shift -= 1
             self._deepest = 0
             place *= 2
@@ -313,6 +320,7 @@ class HashedDict(Generic[ValueT]):
 
         Afterwards only `take` and a walk that has begun may use this object.
         """
+        self._forget_last()
         count = min(count, max(self._length // _TAKES_TO_THE_END, LAST_TAKEN))
         taken: list[tuple[bytes, ValueT]] = []
         while len(taken) < count and self._directory:
@@ -342,6 +350,7 @@ class HashedDict(Generic[ValueT]):
     def release(self) -> None:
         """Frees all keys now, with pause points. Not even a walk may use this object afterwards."""
         self._ranks = None
+        self._forget_last()
         for bucket in self.buckets():
             bucket.clear()
 

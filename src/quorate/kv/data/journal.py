@@ -209,8 +209,8 @@ class KeyRecords:
         """Records only the index that `changes` has for the slot of a key."""
         place = self._values.hash_of(key) >> CHANGE_SHIFT
         # Undo drops the `Changes` of a later swap as a whole.
-        if changes is self._changes and place not in self._places:
-            self._places[place] = changes.of_some.get(place)
+        if changes is self._changes:
+            self._places.setdefault(place, changes.of_some.get(place))
 
     def add_removal(self, key: bytes, changes: Changes) -> None:
         """Records that the value of a key is about to leave it."""

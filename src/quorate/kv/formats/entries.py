@@ -4,7 +4,7 @@ Both are MessagePack, by msgspec. A command keeps the arguments that the client 
 replies are the same bytes as at level 1, so that a reply that was stored then can still be read.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any, Final, final
 
 import msgspec
@@ -245,9 +245,7 @@ _DROPPED = 4
 DROPPED_REPLY = _encoder.encode(Failure(_DROPPED, ""))
 """Stands for a reply that is not kept. It is short: sessions may hold millions of them."""
 
-
-def encode_request(request: msgspec.Struct) -> bytes:
-    return _encoder.encode(request)
+encode_request: Final[Callable[[msgspec.Struct], bytes]] = _encoder.encode
 
 
 def is_failure(reply: bytes) -> bool:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.syntax import parse_integer
-from quorate.protocol.integers import MAX_INTEGER, is_integer
+from quorate.protocol.integers import MAX_INTEGER
 
 
 def syntax_error() -> CommandError:
@@ -123,8 +123,10 @@ def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKey
 
 def parse_timeout_ms(argument: bytes) -> int:
     """Returns the timeout of `WAIT`, or that after `BLOCK`."""
-    if not is_integer(argument):
-        raise CommandError("timeout is not an integer or out of range")
-    if int(argument) < 0:
+    try:
+        timeout_ms = parse_integer(argument)
+    except CommandError:
+        raise CommandError("timeout is not an integer or out of range") from None
+    if timeout_ms < 0:
         raise CommandError("timeout is negative")
-    return int(argument)
+    return timeout_ms

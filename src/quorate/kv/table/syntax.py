@@ -11,18 +11,12 @@ be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for eith
 import re
 import sys
 from collections.abc import Iterator
-from typing import Final, cast
-
-from mypy_extensions import i64
+from typing import cast
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
-from quorate.protocol.integers import is_integer
+from quorate.protocol.integers import is_integer, plain_number
 from quorate.slices import PART_ITEMS, pause_point
-
-_SAFE_DIGITS: Final = 18
-_ZERO: Final = 48
-_NINE: Final = 57
 
 Options = dict[str, bytes | int]
 """The options of a call, by their names in capitals; one without a value has the value 1."""
@@ -34,26 +28,12 @@ def parse_integer(argument: bytes) -> int:
     Raises:
         CommandError: the argument is not such an integer.
     """
-    number = _plain_number(argument)
+    number = plain_number(argument)
     if number >= 0:  # by far the most frequent
         return number
     if is_integer(argument):
         return int(argument)
     raise CommandError("value is not an integer or out of range")
-
-
-def _plain_number(argument: bytes) -> i64:
-    """Returns the value of a few digits without a leading zero; -1 for any other argument."""
-    length: i64 = len(argument)
-    if length == 0 or length > _SAFE_DIGITS or (length > 1 and argument[0] == _ZERO):
-        return -1
-    number: i64 = 0
-    for position in range(length):  # compiled, this is several times faster than `int`
-        digit: i64 = argument[position]
-        if digit < _ZERO or digit > _NINE:
-            return -1
-        number = 10 * number + digit - _ZERO
-    return number
 
 
 def _values(arguments: list[bytes], end: int) -> list[bytes | int]:

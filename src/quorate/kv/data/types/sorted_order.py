@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.slices import in_parts, pause_point
 
-_CHUNK_ENTRIES: Final = 1_024
+_CHUNK_ENTRIES: Final = 512
 _LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
 _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
 """Only a chunk that is alone may be shorter."""
