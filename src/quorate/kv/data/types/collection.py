@@ -18,7 +18,7 @@ ENCODED_MEMBER_BYTES: Final = 12
 
 MAX_PACKED_MEMBERS: Final = 32
 MAX_PACKED_BYTES: Final = 1024
-"""A collection within both limits is kept as one string (`values.Packed`). Level 5 fixes them."""
+"""A collection within both limits is kept as one string (`packing.Packed`). Level 5 fixes them."""
 _USE_STEPS: Final = 8
 
 Parts = Iterator[tuple[object, int]]
