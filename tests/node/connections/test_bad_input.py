@@ -163,12 +163,12 @@ requests = st.builds(
 
 
 def ends_or_mutes(words):
-    """Whether the client gets other than one reply for each command after this one."""
+    """Whether the client gets other than one reply for this command or a later one."""
     match [word.upper() for word in words]:
         case [b"QUIT" | b"MONITOR", *_] | [b"CLIENT", b"REPLY", *_]:
             return True
-        case _:
-            return False
+        case [name, *_]:
+            return name.endswith(b"SUBSCRIBE")  # a reply for each channel
 
 
 def connect():
