@@ -4,9 +4,12 @@
         [--load LOAD ...] [--operations 500] [--functions COUNT]
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
-clock, so each batch has the requests of all 50 connections, and timers fire as at full speed. The
-loads are those of `benchmarks.comparison`, on 1,000 keys that exist. The kernel's work is not
-counted, and no snapshot falls into so few operations.
+clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
+loads are those of `benchmarks.comparison`, on 1,000 keys that exist.
+
+The kernel's work is not counted, and no snapshot or heartbeat falls into so few operations. A cycle
+of Lua's collector does or does not, which moves a script's figure by some percent between versions;
+more `--operations` even that out.
 
 `--functions` lists the functions that take the most. The profiles stay in `--directory`, for
 `callgrind_annotate` or KCachegrind. Functions of Python have names only if they are compiled.
@@ -111,7 +114,8 @@ def main() -> None:
     if arguments.against is not None:
         theirs = measure(arguments.against, loads, operations, directory / "other")
     print_table(ours, theirs, operations)
-    print_functions(ours, operations, arguments.functions)
+    if arguments.functions:
+        print_functions(ours, operations, arguments.functions)
 
 
 if __name__ == "__main__":

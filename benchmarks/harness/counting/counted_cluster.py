@@ -25,6 +25,8 @@ WARM_UP_S = 0.004
 """Of the virtual clock: the first batches of new connections are not counted."""
 MAX_WAIT_NS = 10 * 10**9
 """Of the virtual clock, for a leader or a reply."""
+_TIMER_PERIOD_NS = 250 * ROUND_NS  # longer than between heartbeats, shorter than to an election
+_SETTLING_ROUNDS = 5
 _ELECTION_ROUNDS = 10
 _ELECTION_ROUND_NS = 10 * ROUND_NS
 
@@ -70,6 +72,7 @@ class CountedCluster:
             if isinstance(reply := self._ask(self._server, *command), hiredis.ReplyError):
                 raise LoadError(f"{command[0]}: {reply}")
         self._generate(filling(load), f"--operations={load.keys}")
+        self._restart_timers()
         counted = dict(zip(("leader", "follower"), self._pids, strict=False))
 
         def order(order: Order) -> None:
@@ -110,6 +113,12 @@ class CountedCluster:
             _, errors = generator.communicate()
         if generator.returncode != 0:
             raise LoadError(errors.strip())
+
+    def _restart_timers(self) -> None:
+        """Lets the frequent timers fire now. Else a count would include them or not, by chance."""
+        self._run_round(_TIMER_PERIOD_NS)
+        for _ in range(_SETTLING_ROUNDS):
+            self._run_round()
 
     def _run_round(self, duration_ns: int = ROUND_NS) -> None:
         for pid in self._pids:

@@ -65,6 +65,7 @@ static void wait_for_turn(void) {
             _exit(1); // the measurement is over
         if (turn.order == BEGIN_COUNT) {
             CALLGRIND_START_INSTRUMENTATION;
+            CALLGRIND_ZERO_STATS;
         } else if (turn.order == END_COUNT) {
             CALLGRIND_DUMP_STATS;
             CALLGRIND_STOP_INSTRUMENTATION;
