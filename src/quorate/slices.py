@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol, TypeVar
 
 from greenlet import GreenletExit, getcurrent, greenlet
-from mypy_extensions import mypyc_attr
 
 PART_ITEMS: Final = 2_048
 """Simple work on this many short items takes less than a millisecond."""
@@ -31,7 +30,6 @@ class SliceTimer(Protocol):
         """Whether the slice has taken long enough. `pause_point` explains `may_vary`."""
 
 
-@mypyc_attr(native_class=False)
 class _Worker(greenlet):  # type: ignore[misc]  # the library has no types
     """Runs jobs one at a time; each switch back to the caller reports whether the job is done.
 
