@@ -12,4 +12,7 @@ its own, and `host.Rules` names the files that differ.
 The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the table
 `redis`, and a run) and `limits/` (what each level counts). A file with a name that ends in `6` is
 loaded only at level 6.
+
+JSON and MessagePack are priced by formula from level 7 on (`limits/priced_calls.lua`), and Python
+converts the usual documents (`codecs/`).
 """

@@ -14,6 +14,7 @@ class Rules(NamedTuple):
 
     Attributes:
         first_files: the Lua files in `limits/` that are loaded before the libraries.
+        codec_files: the Lua files in `libraries/` for JSON and MessagePack.
         interface_files: the Lua files in `interface/` for calls and results.
         last_files: the Lua files in `limits/` that are loaded after those.
         units_per_step: the sandbox counts work in units. An instruction of Lua costs 1.25.
@@ -28,6 +29,7 @@ class Rules(NamedTuple):
     """
 
     first_files: tuple[str, ...]
+    codec_files: tuple[str, ...]
     interface_files: tuple[str, ...]
     last_files: tuple[str, ...]
     units_per_step: int
@@ -41,6 +43,7 @@ class Rules(NamedTuple):
 
 LEVEL_6: Final = Rules(
     first_files=("level_6",),
+    codec_files=("json_encoder_6", "json_decoder_6", "cmsgpack_6"),
     interface_files=("calls_6", "results_6"),
     last_files=(),
     units_per_step=15,
@@ -52,7 +55,8 @@ LEVEL_6: Final = Rules(
     has_shortcuts=False,
 )
 LEVEL_7: Final = Rules(
-    first_files=("budget", "memory", "long_calls", "removals"),
+    first_files=("budget", "memory", "priced_calls", "long_calls", "removals"),
+    codec_files=("json_encoder", "json_decoder", "cmsgpack"),
     interface_files=("calls", "results"),
     last_files=("survey", "level_7", "shortcuts"),
     units_per_step=8,

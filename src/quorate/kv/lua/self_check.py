@@ -1,8 +1,9 @@
 """Checks that this machine's Lua computes what every other node's does.
 
-Results and counted work follow from the build of Lua in lupa, the processor and the C library. Each
-script below covers one such dependence, and has a checksum of its reply and its work at each level.
-A released level's checksums never change; after a change to a draft, its test shows the new ones.
+Results and counted work follow from the build of Lua in lupa, msgspec, the processor and the C
+library. Each script below covers one such dependence, and has a checksum of its reply and its work
+at each level. A released level's checksums never change; after a change to a draft, its test shows
+the new ones.
 """
 
 import functools
@@ -10,6 +11,7 @@ import hashlib
 from typing import NamedTuple
 
 import lupa.lua51
+import msgspec
 
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
@@ -17,6 +19,7 @@ from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import Reply
 
 TESTED_LUPA = "2.8"
+TESTED_MSGSPEC = "0.22.0"
 
 _RULES = (LEVEL_6, LEVEL_7)
 _MAX_BYTES = 1024 * 1024
@@ -48,7 +51,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "393f54f5"),
+        ("83b7ba46", "eadc5eb8"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -56,7 +59,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "d85b001d"),
+        ("089d190d", "1f9f80a3"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -79,6 +82,26 @@ PROBES = (
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
            for key in pairs(t) do add(tostring(key)) end
            add(#t, #{1, nil, 3, nil})""",
+    ),
+    LuaProbe(
+        "JSON and MessagePack",
+        ("cad7d06e", "96095f9a"),
+        r"""local function show(value)
+             if type(value) ~= 'table' then return add(tostring(value)) end
+             value[20], value.new = 1, 2
+             for key, inner in pairs(value) do add(key) show(inner) end
+           end
+           local controls = {}
+           for code = 0, 127 do controls[1] = (controls[1] or '\195\169') .. string.char(code) end
+           add(cjson.encode(controls), cjson.encode({0, 1e14 - 1, 2^63}))
+           for text in string.gmatch([=[{"e":[1,null,{},[],true],"d":0.1,"c":"\/","b":1,"a":2}
+               ["\u00e9\ud83d\ude00\u0000\u2028",9007199254740993,18446744073709551617,1e-5]
+               [-0] ["\ud83d"] {"a":1,"b":2,"a":3} [1,] [1.] [1]x]=], '%S+') do
+             local is_valid, value = pcall(cjson.decode, text)
+             add(cjson.encode({is_valid, value}), cmsgpack.pack(value))
+             show(value)
+           end
+           show(cmsgpack.unpack('\131\161c\192\161b\147\1\192\3\161a\144'))""",
     ),
     LuaProbe(
         "the order and case of strings",
@@ -148,7 +171,8 @@ def check_lua() -> None:
 
 def _differs(reason: str) -> LuaDiffersError:
     return LuaDiffersError(
-        f"the Lua of lupa {lupa.__version__} on this machine would give scripts other results than "
-        f"on other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`; if that does not help, "
-        "use another kind of machine, and report this"
+        f"the Lua of lupa {lupa.__version__} with msgspec {msgspec.__version__} on this machine "
+        f"would give scripts other results than on other nodes: {reason}. Run `pip install "
+        f"lupa=={TESTED_LUPA} msgspec=={TESTED_MSGSPEC}`; if that does not help, use another kind "
+        "of machine, and report this"
     )

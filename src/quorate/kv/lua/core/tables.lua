@@ -100,3 +100,4 @@ function sandbox.metamethod(value, event)
 end
 
 sandbox.builtins, sandbox.frozen, sandbox.LINKS = builtins, frozen, LINKS
+sandbox.FREE_GAP = FREE_GAP

@@ -5,8 +5,6 @@ local type, tonumber = type, tonumber
 
 local HASHED_BYTES, FREE_BYTES, PYTHON_UNITS = 32, 32768, 60
 
-sandbox.null = newproxy()
-
 -- Takes and returns a new string. Once a run has many of its length, see `similar_strings.py`.
 function sandbox.made(text)
   if #text < HASHED_BYTES then return text end

@@ -1,11 +1,18 @@
 -- The library `cmsgpack` (lua-cmsgpack 0.4.0). As in Redis, it knows neither "bin" nor "ext".
+-- It is priced by formula (`priced_calls.lua`).
 
 local sandbox = ...
 local arguments, bytes = sandbox.arguments, sandbox.bytes
-local allocate, charge, fail = sandbox.allocate, sandbox.charge, sandbox.fail
+local charge, priced, traverse = sandbox.charge, sandbox.priced, sandbox.traverse
+local build, fail, PRICES = priced.build, priced.fail, sandbox.PRICES
 local from_word, to_integer = bytes.from_word, bytes.to_integer
 local byte, char, sub, select, type = string.byte, string.char, string.sub, select, type
 
+-- The prices in both directions. A key and its value are two items.
+local TABLE, ITEM, WIDE_NUMBER = PRICES.TABLE, PRICES.ITEM, PRICES.WIDE_NUMBER
+local NOTED_ENTRY = 100 -- for each entry that `removals.lua` has to see
+
+local PART_ITEMS = 2048 -- between two pause points
 local MAX_PACK_DEPTH = 16 -- deeper tables are packed as nil
 local MAX_UNPACK_DEPTH = 1000
 local MAX_VALUES = 8000 -- arguments and results of a function of C
@@ -31,22 +38,31 @@ local function tagged(tag, value)
 end
 
 local function pack_number(value)
-  if value % 1 ~= 0 or value >= TWO_63 or value < -TWO_63 then
+  local is_whole = value % 1 == 0 and value < TWO_63 and value >= -TWO_63
+  if is_whole and value >= -32 and value < 128 then return BYTES[value % 256] end
+  priced.work(WIDE_NUMBER)
+  if not is_whole then
     local single, is_exact = bytes.from_float(value)
     return is_exact and "\202" .. single or "\203" .. bytes.from_double(value)
   end
-  if value >= -32 and value < 128 then return BYTES[value % 256] end
   local tag = value < 0 and 0xd0 or 0xcc
   if value >= -128 and value < 256 then return char(tag, value % 256) end
   if value >= -TWO_31 and value < TWO_32 then return tagged(tag + 1, value) end
   return BYTES[tag + 3] .. bytes.from_long(value)
 end
 
+-- Returns the count at which the next pause is due.
+local function pause_after(count)
+  sandbox.python.pause()
+  return count + PART_ITEMS
+end
+
 -- Returns the number of entries, and whether their keys are the numbers from 1 on.
 local function measure(entries)
-  local count, highest = 0, 0
-  for key in sandbox.traverse(entries) do
+  local count, highest, pause_at = 0, 0, PART_ITEMS
+  for key in traverse(entries) do
     count = count + 1
+    if count == pause_at then pause_at = pause_after(count) end
     if highest then
       if key == count or type(key) == "number" and key > 0 and key % 1 == 0 then
         if key > highest then highest = key end
@@ -58,8 +74,11 @@ local function measure(entries)
   return count, highest == count
 end
 
+local pause_at_piece
+
 -- Writes a value to the pieces from `at` on; returns the next free position.
 local function write(value, pieces, at, depth)
+  if at > pause_at_piece then pause_at_piece = pause_after(at) end
   local kind = type(value)
   if kind == "string" then
     local size = #value
@@ -71,13 +90,14 @@ local function write(value, pieces, at, depth)
     pieces[at] = pack_number(value)
   elseif kind == "table" and depth < MAX_PACK_DEPTH then
     local count, is_array = measure(value)
+    build(TABLE + (is_array and ITEM or 2 * ITEM) * count)
     pieces[at] = count < 16 and BYTES[(is_array and 0x90 or 0x80) + count]
       or tagged(is_array and 0xdc or 0xde, count)
     at, depth = at + 1, depth + 1
     if is_array then
       for index = 1, count do at = write(value[index], pieces, at, depth) end
     else
-      for key, entry in sandbox.traverse(value) do
+      for key, entry in traverse(value) do
         at = write(entry, pieces, write(key, pieces, at, depth), depth)
       end
     end
@@ -88,81 +108,115 @@ local function write(value, pieces, at, depth)
   return at + 1
 end
 
+local function pack(values, count)
+  local pieces, at = {}, 1
+  pause_at_piece = PART_ITEMS
+  build(ITEM * count)
+  for position = 1, count do at = write(values[position], pieces, at, 0) end
+  return priced.join(pieces, at - 1)
+end
+
 function library.pack(...)
-  local count, values, pieces, at = select("#", ...), { ... }, {}, 1
+  local count = select("#", ...)
   charge(30 + 2 * count)
   if count == 0 then sandbox.bad_argument(0, "pack", "MessagePack pack needs input.") end
   if 2 * count > MAX_VALUES then
     sandbox.bad_argument(0, "pack", "Too many arguments for MessagePack pack.")
   end
-  for position = 1, count do at = write(values[position], pieces, at, 0) end
-  return (bytes.join(pieces, at - 1))
+  return (priced.call(pack, { ... }, count))
 end
 
--- For each tag its kind, and either the number that it contains or the width of the one after it.
-local KINDS, NUMBERS, WIDTHS = {}, {}, {}
-for kind, range in pairs({ map = { 0x80, 15 }, array = { 0x90, 15 }, string = { 0xa0, 31 } }) do
-  for size = 0, range[2] do KINDS[range[1] + size], NUMBERS[range[1] + size] = kind, size end
-end
-for value = -32, 127 do KINDS[value % 256], NUMBERS[value % 256] = "value", value end
-KINDS[0xc0], KINDS[0xc2], KINDS[0xc3] = "value", "value", "value"
-NUMBERS[0xc2], NUMBERS[0xc3] = false, true
-for first, row in pairs({
-  [0xca] = { "value", 4, 8, 1, 2, 4, 8, 1, 2, 4, 8 }, -- float, double, unsigned, signed
-  [0xd9] = { "string", 1, 2, 4 },
-  [0xdc] = { "array", 2, 4 },
-  [0xde] = { "map", 2, 4 },
-}) do
-  for index = 2, #row do
-    KINDS[first + index - 2], WIDTHS[first + index - 2] = row[1], row[index]
-  end
-end
-local FLOATS = { [0xca] = bytes.to_float, [0xcb] = bytes.to_double }
+-- By tag. Each takes the data, the position after the tag, and the depth. It returns a value and
+-- the position after it.
+local READERS = {}
 
--- Returns a value and the position after it.
 local function read(data, at, depth)
+  build(ITEM)
   local tag = byte(data, at) or fail(MISSING)
-  local kind, number, width = KINDS[tag], NUMBERS[tag], WIDTHS[tag]
-  at = at + 1
-  if width then
-    if at + width - 1 > #data then fail(MISSING) end
-    -- Redis reads 0xcf, the unsigned integer of 64 bits, with a sign.
-    number = (FLOATS[tag] or to_integer)(data, at, width, tag >= 0xcf and tag <= 0xd3)
-    at = at + width
-  end
-  if kind == "value" then return number, at end
-  if kind == "string" then
-    local last = at + number - 1
-    if last > #data then fail(MISSING) end
-    if not width then return sub(data, at, last), last + 1 end
-    allocate(number / 8)
-    return sandbox.made(sub(data, at, last)), last + 1
-  end
-  if not kind then fail("Bad data format in input.") end
+  if tag < 0x80 then return tag, at + 1 end
+  if tag < 0xa0 or tag >= 0xc0 then return READERS[tag](data, at + 1, depth) end
+  local last = at + tag - 0xa0 -- of a short string
+  if last > #data then fail(MISSING) end
+  return sub(data, at + 1, last), last + 1
+end
+
+local function read_string(data, at, _, size)
+  if at + size - 1 > #data then fail(MISSING) end
+  return priced.cut(data, at, at + size - 1), at + size
+end
+
+local function new_table(depth)
   if depth == MAX_UNPACK_DEPTH then sandbox.halt("MessagePack nested too deeply") end
-  charge(15)
-  local entries = {}
-  depth = depth + 1
-  if kind == "array" then
-    for index = 1, number do entries[index], at = read(data, at, depth) end
-  else
-    local has_nil = false
-    for _ = 1, number do
-      local key, value
-      key, at = read(data, at, depth)
-      value, at = read(data, at, depth)
-      if key == nil then error("table index is nil", 0) end
-      if key ~= key then error("table index is NaN", 0) end
-      if type(key) == "table" then sandbox.check_key(key) end
-      has_nil = has_nil or value == nil
-      if has_nil then sandbox.charge_store(entries, key, value) end
-      entries[key] = value
+  build(TABLE)
+  return {}
+end
+
+local function read_array(data, at, depth, size)
+  local entries = new_table(depth)
+  for index = 1, size do entries[index], at = read(data, at, depth + 1) end
+  return entries, at
+end
+
+local function read_map(data, at, depth, size)
+  local entries, nils, key, value = new_table(depth), 0, nil, nil
+  for _ = 1, size do
+    key, at = read(data, at, depth + 1)
+    value, at = read(data, at, depth + 1)
+    if key == nil then priced.abort(sandbox.raise, "table index is nil") end
+    if key ~= key then priced.abort(sandbox.raise, "table index is NaN") end
+    if type(key) == "table" then priced.abort(sandbox.check_key, key) end
+    if value == nil then nils = nils + 1 end
+    if nils > PRICES.FREE_NILS then
+      build(NOTED_ENTRY)
+      sandbox.charge_store(entries, key, value)
     end
+    entries[key] = value
   end
   return entries, at
 end
 
--- Returns a list of results with its first and last index. Index 0 has the next offset.
+local function constant(value)
+  return function(_, at) return value, at end
+end
+
+local function with_size(size, read_content)
+  return function(data, at, depth) return read_content(data, at, depth, size) end
+end
+
+local function with_size_of(width, read_content)
+  return function(data, at, depth)
+    if at + width - 1 > #data then fail(MISSING) end
+    return read_content(data, at + width, depth, to_integer(data, at, width))
+  end
+end
+
+local function number_of(width, convert, is_signed)
+  return function(data, at)
+    if at + width - 1 > #data then fail(MISSING) end
+    priced.work(WIDE_NUMBER)
+    return convert(data, at, width, is_signed), at + width
+  end
+end
+
+for tag = 0xc0, 0xdf do READERS[tag] = function() fail("Bad data format in input.") end end
+for size = 0, 15 do
+  READERS[0x80 + size] = with_size(size, read_map)
+  READERS[0x90 + size] = with_size(size, read_array)
+end
+READERS[0xc0], READERS[0xc2], READERS[0xc3] = constant(nil), constant(false), constant(true)
+READERS[0xca], READERS[0xcb] = number_of(4, bytes.to_float), number_of(8, bytes.to_double)
+for step, width in ipairs({ 1, 2, 4, 8 }) do
+  READERS[0xcb + step] = number_of(width, to_integer, width == 8) -- Redis reads 0xcf with a sign
+  READERS[0xcf + step] = number_of(width, to_integer, true)
+end
+for step, width in ipairs({ 1, 2, 4 }) do
+  READERS[0xd8 + step] = with_size_of(width, read_string)
+end
+READERS[0xdc], READERS[0xdd] = with_size_of(2, read_array), with_size_of(4, read_array)
+READERS[0xde], READERS[0xdf] = with_size_of(2, read_map), with_size_of(4, read_map)
+for value = -32, -1 do READERS[value % 256] = constant(value) end
+
+-- Returns a list of results, with the next offset at index 0, and their number in `count`.
 local function read_values(data, limit, offset)
   if offset < 0 or limit < 0 then
     local request = "offset of " .. arguments.int(offset) .. " and limit of " .. #data
@@ -171,6 +225,10 @@ local function read_values(data, limit, offset)
     fail("Start offset " .. arguments.int(offset) .. " greater than input length " .. #data .. ".")
   end
   local reads_all, values, count, at = limit == 0 and offset == 0, {}, 0, offset + 1
+  if reads_all and #data <= PRICES.MAX_BYTES then
+    local is_done, value = priced.offer(sandbox.python.read_msgpack, data)
+    if is_done then return { value, count = 1 } end
+  end
   while at <= #data and (reads_all or count < limit) do
     count = count + 1
     if count + 4 > MAX_VALUES then
@@ -179,24 +237,30 @@ local function read_values(data, limit, offset)
     end
     values[count], at = read(data, at, 0)
   end
-  values[0] = at > #data and -1 or at - 1
-  sandbox.spread(count + 1)
-  return values, reads_all and 1 or 0, count
+  values[0], values.count = at > #data and -1 or at - 1, count
+  return values
+end
+
+-- Returns a list of results with its first and last index.
+local function results_of(data, limit, offset)
+  local values = priced.call(read_values, data, limit, offset)
+  sandbox.spread(values.count + 1)
+  return values, limit == 0 and offset == 0 and 1 or 0, values.count
 end
 
 function library.unpack(...)
-  return unpack(read_values(arguments.string(..., 1, "unpack", select("#", ...)), 0, 0))
+  return unpack(results_of(arguments.string(..., 1, "unpack", select("#", ...)), 0, 0))
 end
 
 function library.unpack_one(...)
   local count, data, offset = select("#", ...), ...
   offset = offset == nil and 0 or arguments.long(offset, 2, "unpack_one", count)
-  return unpack(read_values(arguments.string(data, 1, "unpack_one", count), 1, offset))
+  return unpack(results_of(arguments.string(data, 1, "unpack_one", count), 1, offset))
 end
 
 function library.unpack_limit(...)
   local count, data, limit, offset = select("#", ...), ...
   limit = arguments.long(limit, 2, "unpack_limit", count)
   offset = offset == nil and 0 or arguments.long(offset, 3, "unpack_limit", count)
-  return unpack(read_values(arguments.string(data, 1, "unpack_limit", count), limit, offset))
+  return unpack(results_of(arguments.string(data, 1, "unpack_limit", count), limit, offset))
 end

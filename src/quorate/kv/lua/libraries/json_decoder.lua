@@ -1,10 +1,15 @@
--- Reads JSON for the library `cjson`. The charge for each byte of the document pays for the
--- searches of C, which pass each byte a fixed number of times.
+-- Reads JSON for the library `cjson`, priced by formula (`priced_calls.lua`).
 
 local sandbox = ...
-local charge, fail, null, to_number = sandbox.charge, sandbox.fail, sandbox.null, sandbox.number
+local charge, null, priced = sandbox.charge, sandbox.null, sandbox.priced
+local read_in_python, PRICES = sandbox.python.read_json, sandbox.PRICES
+local build, fail = priced.build, priced.fail
 local byte, char, find, match, sub = string.byte, string.char, string.find, string.match, string.sub
 local floor, huge, tonumber = math.floor, math.huge, tonumber
+
+local TABLE, ITEM, FIELD = PRICES.TABLE, PRICES.ITEM, PRICES.FIELD
+local HASHED_BYTES = PRICES.HASHED_BYTES
+local OTHER_NUMBER = 100 -- for one that is not decimal
 
 local MAX_DEPTH = 1000 -- whatever the settings say
 
@@ -16,25 +21,26 @@ local TOKENS = {
   ["{"] = "T_OBJ_BEGIN", ["}"] = "T_OBJ_END", ["["] = "T_ARR_BEGIN", ["]"] = "T_ARR_END",
   string = "T_STRING", number = "T_NUMBER", boolean = "T_BOOLEAN", userdata = "T_NULL",
 }
-local WORDS = {
-  [byte("t")] = { "true", true }, [byte("f")] = { "false", false }, [byte("n")] = { "null", null },
-}
+local WORDS = { [byte("t")] = "true", [byte("f")] = "false", [byte("n")] = "null" }
+local WORD_VALUES = { ["true"] = true, ["false"] = false, null = null }
 local ESCAPES = {
   ['"'] = '"', ["\\"] = "\\", ["/"] = "/", b = "\b", t = "\t", n = "\n", f = "\f", r = "\r",
 }
 local UNICODE_ESCAPE = "^\\u(" .. string.rep("[0-9a-fA-F]", 4) .. ")"
 
--- The document that is being read, the settings, and the position of the next backslash. No code of
--- a script runs during a call, and each call sets them all.
-local text, settings, backslash
+-- The document that is being read, the position of its next backslash, and the settings.
+local text, backslash, max_depth, is_lenient
 
 local function refuse(expected, found, at)
   fail("Expected " .. expected .. " but found " .. found .. " at character " .. at)
 end
 
-local function skip_space(at)
-  local after = match(text, "^[ \n\t\r]*()", at)
-  return after, byte(text, after)
+-- Returns the position and the byte of the first token after `at`.
+local function next_token(at)
+  local code = byte(text, at + 1)
+  if not IS_SPACE[code] then return at + 1, code end
+  at = match(text, "^[ \n\t\r]*()", at + 2)
+  return at, (byte(text, at))
 end
 
 local function utf8(point)
@@ -47,7 +53,7 @@ local function utf8(point)
 end
 
 local function code_unit(at)
-  charge(15)
+  priced.work(PRICES.CODE_UNIT)
   local digits = match(text, UNICODE_ESCAPE, at)
   return digits and tonumber(digits, 16)
 end
@@ -61,18 +67,15 @@ local function read_unicode(at, expected)
   if not second or second < 0xdc00 or second > 0xdfff then
     refuse(expected, "invalid unicode escape code", at)
   end
+  build(PRICES.READ_ESCAPE)
   return utf8(0x10000 + first % 1024 * 1024 + second % 1024), at + 12
 end
 
-local function read_string(at, expected)
-  at = at + 1
-  local quote = find(text, '"', at, true) or huge
-  if quote < backslash then
-    if quote - at < 32 then return sub(text, at, quote - 1), quote + 1 end -- saves a call
-    return sandbox.made(sub(text, at, quote - 1)), quote + 1
-  end
+-- Takes the position of the first byte of a string, and that of the next quote.
+local function read_escaped(at, quote, expected)
   local pieces, filled = {}, 0
   while backslash < quote do
+    build(PRICES.READ_ESCAPE)
     pieces[filled + 1] = sub(text, at, backslash - 1)
     at = backslash + 2
     local piece = ESCAPES[sub(text, at - 1, at - 1)]
@@ -84,12 +87,20 @@ local function read_string(at, expected)
   end
   if quote == huge then refuse(expected, "unexpected end of string", #text + 1) end
   pieces[filled + 1] = sub(text, at, quote - 1)
-  return sandbox.bytes.join(pieces, filled + 1), quote + 1
+  return priced.join(pieces, filled + 1), quote + 1
+end
+
+local function read_string(at, expected)
+  at = at + 1
+  local quote = find(text, '"', at, true) or huge
+  if quote >= backslash then return read_escaped(at, quote, expected) end
+  if quote - at < HASHED_BYTES then return sub(text, at, quote - 1), quote + 1 end -- saves a call
+  return priced.cut(text, at, quote - 1), quote + 1
 end
 
 -- Reads what strtod of C accepts. A third result tells whether strict settings accept it too.
 local function read_any_number(at)
-  charge(40)
+  priced.work(OTHER_NUMBER)
   local sign, start = match(text, "^([-+]?)()", at)
   local digits, exponent, is_strict = "^[0-9]*%.?[0-9]*()", "^[eE][-+]?[0-9]+()", false
   if find(text, "^0[xX]%.?[0-9a-fA-F]", start) then
@@ -107,19 +118,18 @@ local function read_any_number(at)
   end
   local after = match(text, digits, start)
   after = match(text, exponent, after) or after
-  return to_number(sub(text, at, after - 1)), after, is_strict
+  return sandbox.number(sub(text, at, after - 1)), after, is_strict
 end
-
-local ENDS_NUMBER = { [""] = true }
-for ending in string.gmatch(",]} \n", ".") do ENDS_NUMBER[ending] = true end
 
 -- Reads a number, a boolean or null.
 local function read_word(at, code, expected)
   local word = WORDS[code]
-  if word and sub(text, at, at + #word[1] - 1) == word[1] then return word[2], at + #word[1] end
-  local is_lenient = settings.decode_invalid_numbers
-  local digits, ending = match(text, "^(-?[0-9]+%.?[0-9]*)(.?)", at)
-  if is_lenient and ENDS_NUMBER[ending] and #digits < 20 then
+  if word and sub(text, at, at + #word - 1) == word then return WORD_VALUES[word], at + #word end
+  local digits, ending = match(text, "^(-?%d+%.?%d*)(.?)", at)
+  if digits and ending ~= "x" and ending ~= "X" and (is_lenient or not find(digits, "^-?0%d")) then
+    if ending == "e" or ending == "E" then
+      digits = match(text, "^-?%d+%.?%d*[eE][-+]?%d+", at) or digits
+    end
     return tonumber(digits), at + #digits
   end
   local first = sub(text, at, at)
@@ -131,31 +141,50 @@ local function read_word(at, code, expected)
 end
 
 -- Skips space up to one of two bytes; returns its position and the byte.
-local function expect(from, expected, first, second)
-  local at, code = skip_space(from)
+local function expect(at, code, expected, first, second)
+  if IS_SPACE[code] then at, code = next_token(at) end
   if code == first or code == second then return at, code end
   local value = code == QUOTE and read_string(at, expected) or read_word(at, code, expected)
   refuse(expected, TOKENS[type(value)], at)
 end
 
-local read_value
+-- The readers of tables and of space, by their first byte.
+local READERS = {}
 
-local function read_object(at, code, depth)
-  local object, key = {}, nil
+-- Returns the position and the byte of the first token within a table.
+local function open_table(at, depth)
+  if depth > max_depth then
+    fail("Found too many nested data structures (" .. depth .. ") at character " .. at)
+  end
+  build(TABLE)
+  return next_token(at)
+end
+
+local function read_value(at, code, depth)
+  if code == QUOTE then return read_string(at, "value") end
+  local read = READERS[code]
+  if read then return read(at, depth) end
+  return read_word(at, code, "value")
+end
+
+local function read_object(start, depth)
+  local object, at, code = {}, open_table(start, depth)
   if code == CLOSE_OBJECT then return object, at + 1 end
+  local key, mark
   while true do
-    if code ~= QUOTE then at = expect(at, "object key string", QUOTE, QUOTE) end
+    build(FIELD)
+    if code ~= QUOTE then at = expect(at, code, "object key string", QUOTE, QUOTE) end
     key, at = read_string(at, "object key string")
-    local mark, following = byte(text, at, at + 1)
+    mark, code = byte(text, at, at + 1)
     if mark ~= COLON then
-      at = expect(at, "colon", COLON, COLON)
-      following = byte(text, at + 1)
+      at = expect(at, mark, "colon", COLON, COLON)
+      code = byte(text, at + 1)
     end
-    object[key], at = read_value(at + 1, following, depth)
+    object[key], at = read_value(at + 1, code, depth + 1)
     mark, code = byte(text, at, at + 1)
     if mark ~= COMMA then
       if mark ~= CLOSE_OBJECT then
-        at, mark = expect(at, "comma or object end", COMMA, CLOSE_OBJECT)
+        at, mark = expect(at, mark, "comma or object end", COMMA, CLOSE_OBJECT)
       end
       if mark == CLOSE_OBJECT then return object, at + 1 end
       code = byte(text, at + 1)
@@ -164,15 +193,17 @@ local function read_object(at, code, depth)
   end
 end
 
-local function read_array(at, code, depth)
-  local array, mark = {}, nil
+local function read_array(start, depth)
+  local array, at, code = {}, open_table(start, depth)
   if code == CLOSE_ARRAY then return array, at + 1 end
+  local mark
   for index = 1, huge do
-    array[index], at = read_value(at, code, depth)
+    build(ITEM)
+    array[index], at = read_value(at, code, depth + 1)
     mark, code = byte(text, at, at + 1)
     if mark ~= COMMA then
       if mark ~= CLOSE_ARRAY then
-        at, mark = expect(at, "comma or array end", COMMA, CLOSE_ARRAY)
+        at, mark = expect(at, mark, "comma or array end", COMMA, CLOSE_ARRAY)
       end
       if mark == CLOSE_ARRAY then return array, at + 1 end
       code = byte(text, at + 1)
@@ -181,29 +212,34 @@ local function read_array(at, code, depth)
   end
 end
 
--- Takes a position and the byte there.
-function read_value(at, code, depth)
-  if IS_SPACE[code] then at, code = skip_space(at) end
-  if code == QUOTE then return read_string(at, "value") end
-  local read = code == OPEN_OBJECT and read_object or code == OPEN_ARRAY and read_array
-  if not read then return read_word(at, code, "value") end
-  if depth > settings.decode_max_depth or depth > MAX_DEPTH then
-    fail("Found too many nested data structures (" .. depth .. ") at character " .. at)
-  end
-  charge(15)
-  at, code = skip_space(at + 1)
-  return read(at, code, depth + 1)
+local function read_after_space(start, depth)
+  local at, code = next_token(start)
+  return read_value(at, code, depth)
 end
 
-function sandbox.decode_json(document, chosen_settings)
-  charge(#document)
+READERS[OPEN_OBJECT], READERS[OPEN_ARRAY] = read_object, read_array
+for code in pairs(IS_SPACE) do READERS[code] = read_after_space end
+
+local function decode(document, settings)
+  charge(PRICES.JSON_BYTE * #document)
+  if #document <= PRICES.MAX_BYTES and settings.decode_max_depth >= PRICES.MAX_DEPTH then
+    local is_done, value = priced.offer(read_in_python, document)
+    if is_done then return value end
+  end
   local zero = find(document, "\0", 1, true)
   if zero and zero <= 2 and #document >= 2 then
     fail("JSON parser does not support UTF-16 or UTF-32")
   end
-  text, settings = zero and sub(document, 1, zero - 1) or document, chosen_settings
+  text = zero and sub(document, 1, zero - 1) or document
   backslash = find(text, "\\", 1, true) or huge
+  max_depth = settings.decode_max_depth < MAX_DEPTH and settings.decode_max_depth or MAX_DEPTH
+  is_lenient = settings.decode_invalid_numbers
   local value, after = read_value(1, byte(text), 1)
-  if after <= #text then expect(after, "the end") end
+  if after <= #text then expect(after, byte(text, after), "the end") end
+  text = nil
   return value
+end
+
+function sandbox.decode_json(document, settings)
+  return priced.call(decode, document, settings)
 end

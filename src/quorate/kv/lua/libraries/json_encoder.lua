@@ -1,13 +1,24 @@
--- Writes JSON for the library `cjson`.
+-- Writes JSON for the library `cjson`, priced by formula (`priced_calls.lua`).
+--
+-- Strings become pieces as they are. Joined with their quotes, they would be new strings, which may
+-- share a hash (`similar_strings.py`).
 
 local sandbox = ...
-local charge, fail, null, join = sandbox.charge, sandbox.fail, sandbox.null, sandbox.bytes.join
-local format, gsub, skip, sub = string.format, string.gsub, sandbox.skip, string.sub
+local null, priced, python, PRICES = sandbox.null, sandbox.priced, sandbox.python, sandbox.PRICES
+local build, fail, skip, traverse = priced.build, priced.fail, sandbox.skip, sandbox.traverse
+local format, gsub, match, sub = string.format, string.gsub, string.match, string.sub
 local rawget, type, huge = rawget, type, math.huge
 
-local MAX_DEPTH = 1000 -- whatever the settings say
-local ESCAPE_STEP = 1024 -- bytes that are escaped between two charges
+local TABLE, ITEM, FIELD = PRICES.TABLE, PRICES.WRITTEN_ITEM, PRICES.WRITTEN_FIELD
+local HASHED_BYTES = PRICES.HASHED_BYTES
+local INDEX, INDEXES_AT_ONCE = 6, 2048 -- for finding the size of a long array
+local ESCAPE_STEP = 8192 -- bytes that are escaped between two pause points
+local FREE_GAP, SHORT_RUN_UNITS = sandbox.FREE_GAP, 500000
 
+local MAX_DEPTH = 1000 -- whatever the settings say
+local MAX_CACHED_KEYS, MAX_CACHED_KEY_BYTES = 1024, 28
+
+local PLAIN = "^[]-~0-[\128-\255#-. -!]*()" -- the most frequent bytes come first
 local ESCAPES = {
   ['"'] = '\\"', ["\\"] = "\\\\", ["/"] = "\\/", ["\127"] = "\\u007f",
   ["\b"] = "\\b", ["\t"] = "\\t", ["\n"] = "\\n", ["\f"] = "\\f", ["\r"] = "\\r",
@@ -16,28 +27,49 @@ for code = 0, 31 do
   ESCAPES[string.char(code)] = ESCAPES[string.char(code)] or format("\\u%04x", code)
 end
 
-local function quote(text)
-  charge(5 + 1.5 * #text)
-  if skip(text, "^[]-~0-[\128-\255#-. -!]*()") > #text then
-    if #text < 32 then return '"' .. text .. '"' end -- saves a call
-    return (sandbox.made('"' .. text .. '"'))
+local SMALL_NUMBERS = {}
+for number = 1, 1000 do SMALL_NUMBERS[number] = format("%d", number) end
+
+-- The text and the colon of short keys that need no escapes. Most documents repeat earlier keys.
+local key_texts, key_count = {}, 0
+
+-- The settings of the call that is under way.
+local settings, precision, max_depth
+
+-- By the type of a value. Each writes it to the pieces from `at` on, and returns the next position.
+local WRITERS = {}
+
+local function write_escaped(text, pieces, at)
+  for first = 1, #text, ESCAPE_STEP do
+    if first > 1 then python.pause() end
+    local part = sub(text, first, first + ESCAPE_STEP - 1)
+    local piece, count = gsub(part, '["\\/\1-\31\127%z]', ESCAPES)
+    build(PRICES.WRITTEN_ESCAPE * count)
+    at = at + 1
+    pieces[at] = piece
   end
-  charge(30 + 2 * #text)
-  local pieces = { '"' }
-  for at = 1, #text, ESCAPE_STEP do
-    local piece, count = gsub(sub(text, at, at + ESCAPE_STEP - 1), '["\\/\1-\31\127%z]', ESCAPES)
-    charge(5 * count)
-    pieces[#pieces + 1] = piece
-  end
-  pieces[#pieces + 1] = '"'
-  return (join(pieces, #pieces))
+  pieces[at + 1] = '"'
+  return at + 2
 end
 
-local function number_text(value, settings)
-  local precision = settings.encode_number_precision
-  if precision == 14 and value % 1 == 0 and value > 0 and value < 1e14 then
-    charge(10)
-    return format("%d", value) -- twice as fast as "%.14g"
+function WRITERS.string(text, pieces, at)
+  local size, scan = #text, match
+  if size >= HASHED_BYTES then
+    priced.work((PRICES.WRITTEN_BYTE - PRICES.LONG_STRING_BYTE) * size)
+    build(PRICES.LONG_STRING_BYTE * size) -- escaping makes a copy
+    scan = skip
+  end
+  pieces[at] = '"'
+  if scan(text, PLAIN) <= size then return write_escaped(text, pieces, at) end
+  pieces[at + 1] = text
+  pieces[at + 2] = '"'
+  return at + 3
+end
+
+local function number_text(value)
+  if precision == 14 and value % 1 == 0 and value < 1e14 and value > -1e14 then
+    if value == 0 then return 1 / value > 0 and "0" or "-0" end
+    return SMALL_NUMBERS[value] or format("%d", value) -- twice as fast as "%.14g"
   end
   if not (value > -huge and value < huge) then
     if settings.encode_invalid_numbers == "null" then return "null" end
@@ -45,22 +77,56 @@ local function number_text(value, settings)
       fail("Cannot serialise number: must not be NaN or Inf")
     end
   end
-  return precision == 14 and sandbox.text(value) or sandbox.format("%." .. precision .. "g", value)
+  priced.work(PRICES.FRACTION)
+  if precision ~= 14 then return sandbox.format("%." .. precision .. "g", value) end
+  return value ~= value and "nan" or value .. "" -- the sign of NaN depends on the processor
 end
 
-local function key_text(key, settings)
+function WRITERS.number(value, pieces, at)
+  pieces[at] = number_text(value)
+  return at + 1
+end
+
+function WRITERS.boolean(value, pieces, at)
+  pieces[at] = value and "true" or "false"
+  return at + 1
+end
+
+local function write_null(value, pieces, at)
+  if value ~= nil and value ~= null then
+    fail("Cannot serialise " .. type(value) .. ": type not supported")
+  end
+  pieces[at] = "null"
+  return at + 1
+end
+
+for _, kind in ipairs({ "nil", "userdata", "function", "thread" }) do WRITERS[kind] = write_null end
+
+local function write_new_key(key, pieces, at)
   local kind = type(key)
-  if kind == "string" then return quote(key) .. ":" end
-  if kind == "number" then return '"' .. number_text(key, settings) .. '":' end
-  fail("Cannot serialise " .. kind .. ": table key must be a number or string")
+  if kind == "number" then
+    pieces[at], pieces[at + 1], pieces[at + 2] = '"', number_text(key), '":'
+    return at + 3
+  elseif kind ~= "string" then
+    fail("Cannot serialise " .. kind .. ": table key must be a number or string")
+  elseif #key > MAX_CACHED_KEY_BYTES or match(key, PLAIN) <= #key then
+    at = WRITERS.string(key, pieces, at)
+    pieces[at] = ":"
+    return at + 1
+  end
+  if key_count == MAX_CACHED_KEYS then key_texts, key_count = {}, 0 end
+  pieces[at] = '"' .. key .. '":'
+  key_texts[key], key_count = pieces[at], key_count + 1
+  return at + 1
 end
 
 -- Returns 0 for a table that is written as an object.
-local function array_size(entries, settings)
+local function array_size(entries)
   local count, highest = 0, 0
-  for key in sandbox.traverse(entries) do
+  for key in traverse(entries) do
     count = count + 1
     if key ~= count and (type(key) ~= "number" or key < 1 or key % 1 ~= 0) then return 0 end
+    if count % INDEXES_AT_ONCE == 0 then priced.work(INDEX * INDEXES_AT_ONCE) end
     if key > highest then highest = key end
   end
   if highest > 0x7fffffff then return 0 end
@@ -71,51 +137,69 @@ local function array_size(entries, settings)
   return highest
 end
 
-function sandbox.encode_json(document, settings)
-  charge(60)
-  local pieces, keys = {}, {}
-
-  -- Writes a value to the pieces from `at` on; returns the next free position.
-  local function write(value, at, depth)
-    local kind = type(value)
-    if kind == "string" then
-      pieces[at] = quote(value)
-    elseif kind == "number" then
-      pieces[at] = number_text(value, settings)
-    elseif kind == "table" then
-      if depth > settings.encode_max_depth or depth > MAX_DEPTH then
-        fail("Cannot serialise, excessive nesting (" .. depth .. ")")
-      end
-      local size, start = array_size(value, settings), at
-      if size > 0 then
-        for index = 1, size do
-          pieces[at] = ","
-          at = write(rawget(value, index), at + 1, depth + 1)
-        end
-        pieces[start], pieces[at] = "[", "]"
-      else
-        for key, entry in sandbox.traverse(value) do
-          local text = keys[key]
-          if not text then
-            text = key_text(key, settings)
-            if type(key) == "string" then keys[key] = text end
-          end
-          pieces[at] = ","
-          pieces[at + 1] = text
-          at = write(entry, at + 2, depth + 1)
-        end
-        pieces[start] = "{"
-        pieces[at] = at == start and "{}" or "}"
-      end
-    elseif kind == "boolean" then
-      pieces[at] = value and "true" or "false"
-    elseif value == nil or value == null then
-      pieces[at] = "null"
-    else
-      fail("Cannot serialise " .. kind .. ": type not supported")
-    end
-    return at + 1
+local function write_array(entries, size, pieces, at, depth)
+  local mark = "["
+  for index = 1, size do
+    build(ITEM)
+    local value = rawget(entries, index)
+    pieces[at], mark = mark, ","
+    at = WRITERS[type(value)](value, pieces, at + 1, depth)
   end
+  pieces[at] = "]"
+  return at + 1
+end
 
-  return (join(pieces, write(document, 1, 1) - 1))
+local function write_object(entries, pieces, at, depth)
+  local mark = "{"
+  for key, value in traverse(entries) do
+    build(FIELD)
+    pieces[at], mark = mark, ","
+    local text = key_texts[key]
+    if text then
+      pieces[at + 1] = text
+      at = at + 2
+    else
+      at = write_new_key(key, pieces, at + 1)
+    end
+    at = WRITERS[type(value)](value, pieces, at, depth)
+  end
+  pieces[at] = mark == "{" and "{}" or "}"
+  return at + 1
+end
+
+function WRITERS.table(entries, pieces, at, depth)
+  if depth > max_depth then fail("Cannot serialise, excessive nesting (" .. depth .. ")") end
+  build(TABLE)
+  local size = array_size(entries)
+  if size > 0 then return write_array(entries, size, pieces, at, depth + 1) end
+  return write_object(entries, pieces, at, depth + 1)
+end
+
+-- Python knows no price for empty slots (`traverse`). It copies a string before it sees its length,
+-- which only the work so far bounds (`calls.lua`). Work that it declines is not paid for, so a run
+-- is declined only once.
+local function suits_python(run)
+  if run.is_declined or precision ~= 14 or max_depth < PRICES.MAX_DEPTH then return false end
+  local gap = run.widest
+  for _, count in next, run.removed do
+    gap = gap + count + 1
+    if gap > FREE_GAP then break end
+  end
+  return gap <= FREE_GAP and run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
+end
+
+local function encode(value, chosen_settings)
+  settings, precision = chosen_settings, chosen_settings.encode_number_precision
+  max_depth = settings.encode_max_depth < MAX_DEPTH and settings.encode_max_depth or MAX_DEPTH
+  if type(value) == "table" and suits_python(sandbox.run) then
+    local is_done, text = priced.offer(python.write_json, value)
+    if is_done then return text end
+    sandbox.run.is_declined = true
+  end
+  local pieces = {}
+  return priced.join(pieces, WRITERS[type(value)](value, pieces, 1, 1) - 1)
+end
+
+function sandbox.encode_json(value, chosen_settings)
+  return priced.call(encode, value, chosen_settings)
 end

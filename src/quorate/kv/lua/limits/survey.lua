@@ -58,9 +58,10 @@ end
 local function walk(run, max_bytes)
   local seen, waiting, count = { [coroutine.running()] = true, [run] = true }, {}, 0
   local kept = {} -- the values of weak tables
-  run.kept = kept
+  run.kept, seen[sandbox.priced.thread] = kept, true
   for _, name in ipairs(NOTES) do seen[run[name] or run] = true end
-  local bytes, units, pause_at = run.code_bytes or 0, SURVEY_UNITS, 0
+  local bytes = (run.code_bytes or 0) + (run.unfinished_bytes or 0) -- of `priced_calls.lua`
+  local units, pause_at = SURVEY_UNITS, 0
   local max_units, is_over, held = sandbox.units_left(), false, {}
 
   -- A table grows without a pause, so `seen` is a chain of several.
