@@ -86,7 +86,7 @@ class _GroupRead:
         growth: about how many bytes the stream will gain.
     """
 
-    __slots__ = ("_call", "_context", "growth", "items", "new_ids", "repeated")
+    __slots__ = ("_call", "_context", "_view", "growth", "items", "new_ids", "repeated")
 
     def __init__(self, context: Context, call: StreamRead) -> None:
         self.items: list[Reply] = []
@@ -95,10 +95,15 @@ class _GroupRead:
         self.growth = 0
         self._context = context
         self._call = call
+        self._view: tuple[Stream, Group] | None = None
 
     def _group_in(self, stream: Stream) -> Group:
+        """Returns the group. A stream does not change between its `plan` and its `apply`."""
+        if self._view is not None and self._view[0] is stream:
+            return self._view[1]
         group = stream.group(self._call.group)
         assert group is not None
+        self._view = stream, group
         return group
 
     def plan(self, stream: Stream, after: bytes, meter: ReplyMeter, last_step: int) -> None:
