@@ -43,7 +43,7 @@ class LabOutcome(msgspec.Struct, frozen=True, kw_only=True):
         details: the traceback of a failed assertion, or where a history broke; empty if one of the
             course's checks has failed.
         duration_us: its duration on the test's own clock.
-        trace: a checksum of all calls and replies. Two runs of one seed have equal checksums.
+        trace: a checksum of all calls and replies, equal for two runs of one seed; 0 in real time.
         judged: how many operations of clients were found linearizable.
         largest_raft_state: the most bytes of Raft state that a size check has found on a server;
             0 if the test does not check sizes.

@@ -26,6 +26,7 @@ from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
+from quorate.testing.lab.kv.batching import RequestCounter
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
 from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import SendChunk
@@ -130,6 +131,9 @@ class KvServer:
         self._commands_since_write = 0
         self._is_dead = False
         self._idle_sockets: list[_CallSocket] = []
+        # Plain clients choose a server for each request, so no server knows how many will come.
+        self._requests = RequestCounter(0 if settings.raft.forwarding else costs.batch_wait_us)
+        self._end_of_wait = 0
         keeps_whole_log = settings.snapshots.max_raft_state == NEVER
         segment_size = WHOLE_LOG_SEGMENT_SIZE if keeps_whole_log else SEGMENT_SIZE
         clock = ServerClock(tasks.scheduler, start=tasks.now)
@@ -168,6 +172,7 @@ class KvServer:
         socket = idle.pop() if idle else _CallSocket(self._driver, idle)
         reply = socket.call(arguments, self._tasks.now)
         self._commands_since_turn += 1
+        self._requests.request_arrived()
         self._schedule_turn()
         return reply
 
@@ -204,14 +209,30 @@ class KvServer:
         while driver.run_urgent():
             if self._use_disk():
                 return
+        submits = self._begin_batch()
         while True:
-            driver.run_turn()
+            driver.run_turn(submits=submits)
             has_write = driver.write is not None
             # As in `server.driver`, a write that is durable at once needs no turn of its own.
             if self._use_disk() or not (has_write and self.node.replica.has_ready):
                 break
         if driver.advance_alarm():
             self._scheduler.at(driver.alarm, partial(self._wake, driver.alarm))
+
+    def _begin_batch(self) -> bool:
+        """Returns whether this turn submits the requests. If not, it schedules one that does."""
+        requests, now = self._requests, self._tasks.now
+        if not (requests.should_wait(now) and self.node.raft.is_leader):
+            requests.submitted(len(self._driver.sockets) - len(self._idle_sockets), now)
+            return True
+        if self._end_of_wait != requests.until:
+            self._end_of_wait = requests.until
+            self._scheduler.at(requests.until, partial(self._end_wait, requests.until))
+        return False
+
+    def _end_wait(self, until: int) -> None:
+        if until == self._requests.until:
+            self._schedule_turn()
 
     def _use_disk(self) -> bool:
         """Does all jobs, in no time, and begins the write; returns whether that is under way."""

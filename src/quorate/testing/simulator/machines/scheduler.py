@@ -26,11 +26,13 @@ class Scheduler:
 
     Attributes:
         now: the present time. It does not change while an action runs.
+        is_virtual: whether time is virtual, so that a run can be repeated.
     """
 
     def __init__(self, time_source: TimeSource | None = None) -> None:
         self.now = 0
         self._time_source = time_source or VirtualTime()
+        self.is_virtual = isinstance(self._time_source, VirtualTime)
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._at_once = 0
@@ -88,5 +90,6 @@ class Trace:
         self._scheduler = scheduler
 
     def note(self, data: bytes) -> None:
-        """Adds some data and the present time."""
-        self.checksum = crc32c.extend(self.checksum, b"%d %b" % (self._scheduler.now, data))
+        """Adds some data and the present time. Does nothing in real time, where all runs differ."""
+        if self._scheduler.is_virtual:
+            self.checksum = crc32c.extend(self.checksum, b"%d %b" % (self._scheduler.now, data))
