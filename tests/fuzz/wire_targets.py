@@ -19,8 +19,8 @@ from quorate.wire.errors import PeerProtocolError, ProtocolError
 from quorate.wire.peer_frame import FrameKind, encode_frame
 from quorate.wire.peer_hello import Hello, encode_hello, refuse_reason
 from quorate.wire.peer_link import MAGIC, PeerConnection
-from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser
-from quorate.wire.resp_limits import RequestLimits
+from quorate.wire.resp_client import ReceivedReply, ReplyParser
+from quorate.wire.resp_limits import ReplyLimits, RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
 T = TypeVar("T")

@@ -14,7 +14,8 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.tools.local_cluster.cluster import LocalCluster
-from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 PATIENT_FOLLOWERS = ("--election-timeout-ms", "3000")
 """With these options of all nodes, a machine that stands still for a second causes no election."""

@@ -5,8 +5,8 @@ from tests.wire.helpers import cut, one_by_one
 
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import PushReply, ReplyLimits, ReplyParser, SetReply, encode_command
-from quorate.wire.resp_limits import RequestLimits
+from quorate.wire.resp_client import PushReply, ReplyParser, SetReply, encode_command
+from quorate.wire.resp_limits import ReplyLimits, RequestLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_reply
 

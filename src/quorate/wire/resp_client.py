@@ -6,13 +6,15 @@ server, or another program that answers on the port, could exhaust the client's 
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import hiredis
-import msgspec
+from mypy_extensions import mypyc_attr
 
+from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_limits import ReplyLimits
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
 
 ReceivedReply: TypeAlias = (
@@ -20,32 +22,26 @@ ReceivedReply: TypeAlias = (
 )
 """Simple and bulk strings are both bytes. Only RESP3 has bools, floats and dicts."""
 
-_MAX_DEPTH = 40  # of arrays within arrays; the result of a script has up to 32
-_MAX_LINE_BYTES = 64 * 1024  # of a simple string or an error
-_VERBATIM_PREFIX_BYTES = len(b"txt:")
+_Item: TypeAlias = Any
+"""A reply, or what a parser's `status` or `error` has made in its place."""
 
-_ok_or_bulk_header = re.compile(rb"\+OK\r\n|\$([1-9][0-9]{0,8})\r\n").match
+_MAX_DEPTH: Final = 40  # of arrays within arrays; the result of a script has up to 32
+_MAX_LINE_BYTES: Final = 64 * 1024  # of a simple string or an error
+_VERBATIM_PREFIX_BYTES: Final = len(b"txt:")
+
+_ok_or_bulk_header: Final = re.compile(rb"\+OK\r\n|\$([1-9][0-9]{0,8})\r\n").match
 """A fast path for the most frequent replies."""
-_rest_of_line = re.compile(rb"[^\r\n]*").match
+_rest_of_line: Final = re.compile(rb"[^\r\n]*").match
 
 
+@mypyc_attr(native_class=False)
 class SetReply(list[ReceivedReply]):
     """A set of RESP3, in the order in which it was sent."""
 
 
+@mypyc_attr(native_class=False)
 class PushReply(list[ReceivedReply]):
     """A message of RESP3 that answers no request."""
-
-
-class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """What a server may answer. Exceeding a limit is a protocol error.
-
-    Attributes:
-        max_reply_bytes: the size of one reply with its framing. Nodes limit only the values in it,
-            to at most 512 MiB.
-    """
-
-    max_reply_bytes: int = 1024 * 1024 * 1024
 
 
 def encode_command(*arguments: bytes | str | int) -> bytes:
@@ -63,7 +59,7 @@ def _error_reply(line: bytes) -> ErrorReply:
     return ErrorReply(code, text)
 
 
-def _as_map(items: list[ReceivedReply]) -> ReceivedReply:
+def _as_map(items: list[_Item]) -> ReceivedReply:
     try:
         return dict(zip(items[::2], items[1::2], strict=True))
     except TypeError:
@@ -85,12 +81,13 @@ _RESP3_LINES: dict[str, Callable[[bytes], ReceivedReply]] = {
 _LINE_NAMES = {",": "double", "(": "integer"}  # for errors
 
 
-class _Aggregate(msgspec.Struct):
+class _Aggregate:
     """An array, set, push or map whose elements are still arriving."""
 
-    kind: str
-    missing: int
-    items: list[ReceivedReply]
+    def __init__(self, kind: str, missing: int) -> None:
+        self.kind = kind
+        self.missing = missing
+        self.items: list[_Item] = []
 
 
 class ReplyParser:
@@ -112,7 +109,7 @@ class ReplyParser:
         error: Callable[[bytes], Any] = _error_reply,
     ) -> None:
         self._max_bytes = (limits or ReplyLimits()).max_reply_bytes
-        self._lines = {"+": status, "-": error, **_RESP3_LINES}
+        self._lines: dict[str, Callable[[bytes], _Item]] = {"+": status, "-": error, **_RESP3_LINES}
         self._ok = status(b"OK")
         self._uses_hiredis = status is bytes  # hiredis cannot tell a status from a bulk string
         self._unparsed = bytearray()  # the beginning of an incomplete line or bulk string
@@ -121,7 +118,7 @@ class ReplyParser:
         self._open: list[_Aggregate] = []  # outermost first
         self._failed = False
 
-    def receive(self, data: bytes) -> list[ReceivedReply]:
+    def receive(self, data: bytes | bytearray | memoryview) -> list[ReceivedReply]:
         """Returns the replies that these bytes complete, in order.
 
         Raises:
@@ -187,7 +184,7 @@ class ReplyParser:
             array.missing -= count
         return end
 
-    def _add_item(self, item: ReceivedReply, replies: list[ReceivedReply]) -> bool:
+    def _add_item(self, item: _Item, replies: list[ReceivedReply]) -> bool:
         """Adds an item to its aggregate; returns whether that added a whole reply to `replies`."""
         while self._open:
             aggregate = self._open[-1]
@@ -200,7 +197,7 @@ class ReplyParser:
         replies.append(item)
         return True
 
-    def _next_item(self, data: bytes, position: int) -> "tuple[ReceivedReply | _Aggregate, int]":
+    def _next_item(self, data: bytes, position: int) -> tuple[_Item, int]:
         """Returns the item at `position` and its end; for an aggregate, the end of its header.
 
         If the item is incomplete, the end is beyond `data`, or `position` if it is not known yet.
@@ -220,7 +217,7 @@ class ReplyParser:
             return None, position
         number, end = header
         if kind == ":":
-            if not -(2**63) <= number < 2**63:
+            if not fits_64_bits(number):
                 raise ProtocolError("Protocol error: invalid integer")
             return header
         if number == -1:
@@ -230,9 +227,9 @@ class ReplyParser:
         if kind not in _AGGREGATES:
             return _bulk(data, end, number, _VERBATIM_PREFIX_BYTES if kind == "=" else 0)
         length = 2 * number if kind == "%" else number
-        return _Aggregate(kind, length, []) if length else _AGGREGATES[kind]([]), end
+        return _Aggregate(kind, length) if length else _AGGREGATES[kind]([]), end
 
-    def _line(self, kind: str, data: bytes, position: int) -> tuple[ReceivedReply, int]:
+    def _line(self, kind: str, data: bytes, position: int) -> tuple[_Item, int]:
         longest = position + _MAX_LINE_BYTES
         line = _rest_of_line(data, position + 1, longest)
         assert line is not None

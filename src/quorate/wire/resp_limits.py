@@ -1,4 +1,4 @@
-"""How large the requests of a client may be."""
+"""How large the requests of a client and the replies of a server may be."""
 
 from typing import Final
 
@@ -80,3 +80,14 @@ class RefusedRequest(list[bytes]):
     def __init__(self, reason: str) -> None:
         super().__init__([b""])
         self.reason = reason
+
+
+class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """What a server may answer. Exceeding a limit is a protocol error.
+
+    Attributes:
+        max_reply_bytes: the size of one reply with its framing. Nodes limit only the values in it,
+            to at most 512 MiB.
+    """
+
+    max_reply_bytes: int = 1024 * 1024 * 1024

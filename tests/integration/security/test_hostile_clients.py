@@ -17,7 +17,8 @@ from tests.support.machines import QUORATE
 from tests.support.soak import first_in_ci
 
 from quorate.protocol.replies import ErrorReply
-from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 pytestmark = [pytest.mark.processes, pytest.mark.load]
 

@@ -7,7 +7,8 @@ import msgspec
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
-from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 
 class SentCommand(msgspec.Struct, eq=False):

@@ -7,7 +7,8 @@ from quorate.client.connection.blocking import BlockingConnection
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect_blocking
 from quorate.wire.errors import ProtocolError
-from quorate.wire.resp_client import ReplyLimits, ReplyParser
+from quorate.wire.resp_client import ReplyParser
+from quorate.wire.resp_limits import ReplyLimits
 
 CONNECT_TIMEOUT_S = 5.0
 _LIMITS = ReplyLimits(max_reply_bytes=2**50)

@@ -19,7 +19,8 @@ from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.wire.announcement import PREVIEW_LEVELS, UNANNOUNCED_LEVELS
-from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 _BEGINS_WITH_LATEST = 0.5
 _PAUSE_US = 200_000

@@ -20,13 +20,8 @@ from quorate.testing.simulator.checks.history import History, RecordedAppend, Re
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
 from quorate.testing.simulator.settings import ClientSettings
-from quorate.wire.resp_client import (
-    ReceivedReply,
-    ReplyLimits,
-    ReplyParser,
-    encode_command,
-    encode_commands,
-)
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command, encode_commands
+from quorate.wire.resp_limits import ReplyLimits
 
 Dial = Callable[[str, StreamClient], ClientStream]
 """Connects a client to the server at an address."""

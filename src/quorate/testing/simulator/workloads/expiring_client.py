@@ -8,7 +8,8 @@ from quorate.testing.simulator.checks.unix_time import TimeSample, UnixTimeCheck
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
-from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 _TTLS_MS = (50, 500, 3_000, 20_000)
 """The longest times to live."""

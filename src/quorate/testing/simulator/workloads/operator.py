@@ -26,7 +26,8 @@ from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.testing.simulator.workloads.late_orders import LateOrders, state_of
-from quorate.wire.resp_client import ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 _REPLY_TIMEOUT_US = 300_000
 _GOAL_TIMEOUT_US = 3_000_000

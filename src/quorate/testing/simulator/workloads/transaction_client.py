@@ -9,7 +9,8 @@ from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.stream import ClientStream
 from quorate.testing.simulator.workloads.clients import Dial
 from quorate.testing.simulator.workloads.late_requests import Command
-from quorate.wire.resp_client import ReceivedReply, ReplyLimits, ReplyParser, encode_command
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
 
 _KEYS = ("red", "green", "blue")
 _COUNTER = "count"
