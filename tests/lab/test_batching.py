@@ -45,7 +45,8 @@ def write(writes_by_client, *, wait_us):
 def test_many_clients_share_their_batches():
     requests, _ = write([30] * 8, wait_us=WAIT_US)
     without, _ = write([30] * 8, wait_us=0)
-    assert requests < 40 < 55 < without
+    assert requests < 40
+    assert without > 55
 
 
 def test_few_clients_do_not_wait():
