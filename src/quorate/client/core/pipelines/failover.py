@@ -133,7 +133,7 @@ class Failover:
 
     def exchange(self, commands: list[Words]) -> Steps[StepResult]:
         """Sends commands once, over the link that `link` has just found."""
-        return (yield from self._step(Exchange(commands)))
+        return self._step(Exchange(commands))
 
     def link(self) -> Steps[None]:
         """Finds a node if there is no link, or raises `NoRouteError`."""

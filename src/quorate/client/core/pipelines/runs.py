@@ -43,6 +43,8 @@ def handling_of(arguments: Words) -> Handling:
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
     """Returns the run that starts at `begin`: only reads, or a batch that ends with a write."""
+    if begin + 1 == len(commands):  # as in each call outside a pipeline
+        return commands[begin:]
     is_batch = handling_of(commands[begin]) is Handling.WRITE
     own, room = (Handling.WRITE, MAX_BATCH_BYTES) if is_batch else (Handling.READ, MAX_READS_BYTES)
     end, scripts = begin + 1, 0

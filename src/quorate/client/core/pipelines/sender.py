@@ -163,10 +163,9 @@ class Sender:
             yield from self._link()
             if watched_in not in {None, self._generation}:
                 return [None]
-            numbers = [b"%d" % n for n in (session.id, session.token, first_seq + len(replies))]
-            result = yield from self._failover.exchange(
-                [[b"QUORATE.BATCH", *numbers, *flatten_commands(rest)]]
-            )
+            seq = first_seq + len(replies)
+            head = [b"QUORATE.BATCH", b"%d" % session.id, b"%d" % session.token, b"%d" % seq]
+            result = yield from self._failover.exchange([head + flatten_commands(rest)])
             if result.failure is not None:
                 self._is_in_doubt |= result.is_sent
                 yield from self._failover.move_on(result.failure)
