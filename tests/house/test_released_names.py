@@ -37,6 +37,7 @@ def check_parameters(function, released):
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
+@pytest.mark.interpreted  # compiled classes have no signatures
 def test_released_names_and_parameters_exist(release):
     broken = {}
     for line in release.read_text().splitlines():
