@@ -180,6 +180,12 @@ def test_log_and_permissions_reach_the_host():
     assert isinstance(run("redis.acl_check_cmd('x')"), ErrorReply)
 
 
+def test_version_of_resp_is_forgotten():
+    script = "if ARGV[1] then redis.setresp(3) end return type(redis.call('x'))"
+    assert run(script, b"3", host=EchoHost(x=None)) == b"nil"
+    assert run(script, host=EchoHost(x=None)) == b"boolean"
+
+
 def test_library_forgets_its_variables():
     library = b"""#!lua name=counter
         local n = 0

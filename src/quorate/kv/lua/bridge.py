@@ -81,10 +81,12 @@ class Bridge:
         self._counts_memory = rules.counts_memory
         self._has_shortcuts = rules.has_shortcuts
         self._max_steps = self._word_units = self._command_units = self._reply_bytes = 0
+        self._resp = 2
 
     def open(self, host: Host) -> int:
         """Begins a run. Returns its budget in units."""
         self._host, self._max_steps, self._command_units = host, host.max_steps, 0
+        self._resp = 2
         return (self._max_steps - host.steps) * self._units_per_step
 
     def close(self) -> BaseException | None:
@@ -126,7 +128,16 @@ class Bridge:
 
     # ------------------------------------------------------------------ for Lua
 
-    def call(self, left: float, resp: int, *values: object) -> _Answer:
+    def set_resp(self, version: int) -> None:
+        """Chooses the version of RESP that shapes the replies to the commands of this run."""
+        self._resp = version
+
+    def call_in_resp(self, left: float, version: int, *values: object) -> _Answer:
+        """For level 6, which names the version with each command."""
+        self._resp = version
+        return self.call(left, *values)
+
+    def call(self, left: float, *values: object) -> _Answer:
         """Executes a command, if the units that are left pay for its words."""
         try:
             words = self._read_words(values)
@@ -144,7 +155,7 @@ class Bridge:
             raise
         command_units = (host.steps - before) * self._units_per_step
         self._command_units += command_units
-        return self._answer(reply, units + command_units, left, resp)
+        return self._answer(reply, units + command_units, left)
 
     def may_call(self, left: float, *values: object) -> tuple[int, bool | None]:
         """Returns a price, and what `Host.may_call` does."""
@@ -153,8 +164,8 @@ class Bridge:
         may = host.may_call(words)
         return self._word_units + (host.steps - before) * self._units_per_step, may
 
-    def check_call(self, left: float, _resp: int, *values: object) -> _Answer:
-        """Does what `may_call` does, with the arguments and the answer of `call`."""
+    def check_call(self, left: float, *values: object) -> _Answer:
+        """Does what `may_call` does, with an answer like that of `call`."""
         try:
             units, may = self.may_call(left, *values)
         except _WordsError as error:
@@ -204,11 +215,11 @@ class Bridge:
             raise _WordsError(text)
         return words
 
-    def _answer(self, reply: Reply, units: int, left: float, resp: int) -> _Answer:
+    def _answer(self, reply: Reply, units: int, left: float) -> _Answer:
         if type(reply) is int:
             return units, None, float(reply)
         if reply is None:
-            return units + ITEM_UNITS, None, None if resp == 3 else False
+            return units + ITEM_UNITS, None, None if self._resp == 3 else False
         if reply is OK or (type(reply) is SimpleString and reply == OK):
             return units, b"ok", b"OK"
         size = ITEM_BYTES + len(reply) if type(reply) is bytes else lua_bytes(reply)
@@ -217,7 +228,7 @@ class Bridge:
         self._reply_bytes += size
         if type(reply) is bytes:
             return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
-        converter = Converter(self._tables, self._strings, left - units, resp)
+        converter = Converter(self._tables, self._strings, left - units, self._resp)
         if self._has_shortcuts:
             value = converter.convert_to_slots(reply)
         else:

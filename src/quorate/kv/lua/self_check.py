@@ -120,7 +120,7 @@ PROBES = (
            end""",
     ),
     LuaProbe(
-        "the limit on work", ("60ed767f", "c9b7a85d"), "while true do redis.call('ECHO', '') end"
+        "the limit on work", ("60ed767f", "f5fb33e9"), "while true do redis.call('ECHO', '') end"
     ),
 )
 

@@ -7,7 +7,7 @@ local MAX_STACKED_WORDS = 256 -- lupa copies all earlier arguments for each furt
 local SMALL_BYTES, UNMEASURED_UNITS = 65536, 500000
 
 -- Makes room for Python's copy of the words, and then calls Python.
-local function send_measured(send, resp, ...)
+local function send_measured(send, ...)
   local words, count, bytes = { ... }, select("#", ...), 0
   for index = 1, count do
     local word = words[index]
@@ -18,8 +18,8 @@ local function send_measured(send, resp, ...)
     end
   end
   if bytes > SMALL_BYTES then sandbox.make_room(bytes) end
-  if count <= MAX_STACKED_WORDS then return send(units_left(), resp, ...) end
-  return python.call_with_list(send, units_left(), resp, words)
+  if count <= MAX_STACKED_WORDS then return send(units_left(), ...) end
+  return python.call_with_list(send, units_left(), words)
 end
 
 -- Returns the reply to a script. A short array arrives as single values.
@@ -37,13 +37,20 @@ end
 -- far allows, and a few words of a short run take at most 4 MB: they need not be measured.
 local function caller(send, raises)
   return function(...)
-    local run, left, count = sandbox.run, units_left(), select("#", ...)
-    if count <= MAX_STACKED_WORDS and count * (run.gross_units - left) <= UNMEASURED_UNITS then
-      return receive(raises, send(left, run.resp, ...))
+    local left, count = units_left(), select("#", ...)
+    local most_units = count * (sandbox.run.gross_units - left)
+    if most_units <= UNMEASURED_UNITS and count <= MAX_STACKED_WORDS then
+      return receive(raises, send(left, ...))
     end
-    return receive(raises, send_measured(send, run.resp, ...))
+    return receive(raises, send_measured(send, ...))
   end
 end
 
 redis.call, redis.pcall = caller(python.call, true), caller(python.call, false)
 redis.acl_check_cmd = caller(python.check_call, true)
+
+local setresp = redis.setresp
+function redis.setresp(...)
+  setresp(...)
+  python.set_resp(sandbox.run.resp)
+end

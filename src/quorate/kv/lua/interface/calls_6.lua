@@ -1,7 +1,7 @@
 -- What level 6 has in place of `calls.lua`. It checks and pays for the words of a command itself.
 local sandbox = ...
 local python, charge, units_left = sandbox.python, sandbox.charge, sandbox.units_left
-local allocate, type, select, call = sandbox.allocate, type, select, python.call
+local allocate, type, select, call = sandbox.allocate, type, select, python.call_in_resp
 local redis, failure, refuse = sandbox.globals.redis, sandbox.failure, sandbox.refuse
 
 local CALL_UNITS, WORD_UNITS, NUMBER_UNITS, MAX_WORDS = 500, 15, 100, 7990

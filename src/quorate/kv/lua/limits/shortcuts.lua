@@ -11,12 +11,15 @@ local metatable_of, rawset, select, type, unpack = debug.getmetatable, rawset, s
 local STRING, LINKS, MAX_UNPACKED = metatable_of(""), sandbox.LINKS, sandbox.MAX_UNPACKED
 
 function guards.operand(value)
-  if metatable_of(value) == STRING then charge(20 + 2 * #value) end
+  local metatable = metatable_of(value)
+  if metatable and metatable == STRING then charge(20 + 2 * #value) end
 end
 
 function guards.operands(one, other)
-  if metatable_of(one) == STRING then charge(20 + 2 * #one) end
-  if metatable_of(other) == STRING then charge(20 + 2 * #other) end
+  local metatable = metatable_of(one)
+  if metatable and metatable == STRING then charge(20 + 2 * #one) end
+  local other_metatable = metatable_of(other)
+  if other_metatable and other_metatable == STRING then charge(20 + 2 * #other) end
 end
 
 local concat = guards.concat
