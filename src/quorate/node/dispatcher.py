@@ -217,10 +217,13 @@ class Dispatcher:
         """Handles a request, or makes its connection wait."""
         state = connection.state
         queue = state.transactions.queue
-        if queue is not None and self._is_queued(arguments):
-            self._queue(connection, queue, arguments, now)
+        command = self._parser.look_up(arguments)
+        if queue is not None and _is_queued(command):
+            self._queue(connection, queue, command, arguments, now)
             return
-        command = connection.command = self._parser.find(arguments)
+        if command is None:
+            raise self._parser.unknown(arguments)
+        connection.command = command
         has_one_name = command.subcommands is None  # saves a call
         connection.command_name = command.name if has_one_name else command.name_of(arguments)
         if not isinstance(command, Command):
@@ -348,16 +351,23 @@ class Dispatcher:
 
     # ------------------------------------------------------------------ between MULTI and EXEC
 
-    def _is_queued(self, arguments: Arguments) -> bool:
-        command = self._parser.look_up(arguments)
-        return command is None or not command.traits or Trait.NOT_QUEUED not in command.traits
-
-    def _queue(self, connection: Connection, queue: Queue, arguments: Arguments, now: int) -> None:
+    def _queue(
+        self,
+        connection: Connection,
+        queue: Queue,
+        command: Definition | None,
+        arguments: Arguments,
+        now: int,
+    ) -> None:
         """Adds a command to the open transaction."""
         queue.check_supported()
         state, size = connection.state, pending_bytes(arguments)
+        if command is None:
+            state.transactions.abort()
+            raise self._parser.unknown(arguments)
         try:
-            command = connection.command = self._parser.find_checked(arguments)
+            command.syntax.check_length(arguments)
+            connection.command = command
             connection.command_name = command.name_of(arguments)
             check_queued(self._parser, command, arguments, state, size)
         except CommandError:
@@ -378,3 +388,7 @@ class Dispatcher:
             self._show(connection, command, arguments, now)
         state.transactions.add(state.database, command, logged, size)
         connection.hold(QUEUED)
+
+
+def _is_queued(command: Definition | None) -> bool:
+    return command is None or not command.traits or Trait.NOT_QUEUED not in command.traits

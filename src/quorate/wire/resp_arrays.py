@@ -1,8 +1,8 @@
 """Cuts whole requests and whole arguments out of a client's bytes. Every request passes here.
 
 These loops keep no state and report no error. They stop before whatever is incomplete, malformed or
-beyond a limit, and leave that to `resp_arriving`. No number grows much beyond the length of the
-bytes, so all fit into `i64`, which mypyc compiles to machine integers.
+beyond a limit, and leave that to `resp_arriving`. They also stop at a number that exceeds the
+length of the bytes, so all numbers fit into `i64`, which mypyc compiles to machine integers.
 """
 
 from typing import Final
@@ -12,7 +12,6 @@ from mypy_extensions import i64
 STAR: Final = 0x2A
 DOLLAR: Final = 0x24
 _ZERO: Final = 0x30
-_NINE: Final = 0x39
 _CR: Final = 0x0D
 _LF: Final = 0x0A
 
@@ -21,20 +20,19 @@ def split_requests(
     data: bytes,
     position: i64,
     requests: list[list[bytes]],
-    max_arguments: int,
-    max_bulk_bytes: int,
-    max_request_bytes: int,
+    max_arguments: i64,
+    max_bulk_bytes: i64,
+    max_request_bytes: i64,
 ) -> i64:
     """Appends the whole arrays from `position` on to `requests`; returns where they end."""
-    size = len(data)
-    longest = min(size, max_bulk_bytes)
+    size: i64 = len(data)
     while position < size and data[position] == STAR:
-        stop = min(size, int(position) + max_request_bytes)
+        stop = size if size - position <= max_request_bytes else position + max_request_bytes
         count, start = _read_header(data, position, stop)
-        if count <= 0 or int(count) > max_arguments:
+        if not 0 < count <= max_arguments:
             break
         arguments: list[bytes] = []
-        end = split_arguments(data, start, stop, arguments, count, longest)
+        end = split_arguments(data, start, stop, arguments, count, max_bulk_bytes)
         if len(arguments) < count:
             break
         requests.append(arguments)
@@ -62,15 +60,16 @@ def _read_header(data: bytes, position: i64, stop: i64) -> tuple[i64, i64]:
 
     The number is -1 unless the line is whole and has only digits, without a leading zero.
     """
-    position += 1
-    first = position
-    number: i64 = 0
-    while position + 1 < stop and number <= stop:
-        byte: i64 = data[position]
-        if byte == _CR and position > first and data[position + 1] == _LF:
-            return number, position + 2
-        if byte < _ZERO or byte > _NINE or (number == 0 and position > first):
-            break
-        number = 10 * number + byte - _ZERO
+    position += 2
+    if position + 1 >= stop:
+        return -1, position
+    number: i64 = data[position - 1] - _ZERO
+    if not 0 <= number <= 9:
+        return -1, position
+    while data[position] != _CR:
+        digit: i64 = data[position] - _ZERO
         position += 1
-    return -1, position
+        if not 0 <= digit <= 9 or not 0 < number <= stop or position + 1 >= stop:
+            return -1, position
+        number = 10 * number + digit
+    return number if data[position + 1] == _LF else -1, position + 2

@@ -114,7 +114,7 @@ class ArrivingRequest:
                 position = start
             end = position + self._missing_bytes
             if not self._is_refused:
-                self._argument.write(data[position:end])
+                self._argument.write(memoryview(data)[position:end])
             self._missing_bytes = max(0, end - len(data))
             position = min(end, len(data))
             line_break = data[position : position + 2]

@@ -11,7 +11,10 @@ header `Host:`, which follows every other method.
 """
 
 import re
+import sys
 from typing import Final
+
+from mypy_extensions import i64
 
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_arrays import STAR, split_requests
@@ -49,9 +52,9 @@ class RequestParser:
         self.large_limits: LargeRequestLimits | None = None
         self._limits = limits
         # Compiled code reads its own attributes much faster than those of a struct.
-        self._max_arguments = limits.max_arguments
-        self._max_bulk_bytes = limits.max_bulk_bytes
-        self._max_request_bytes = limits.max_request_bytes
+        self._max_arguments: i64 = min(limits.max_arguments, sys.maxsize)
+        self._max_bulk_bytes: i64 = min(limits.max_bulk_bytes, sys.maxsize)
+        self._max_request_bytes: i64 = min(limits.max_request_bytes, sys.maxsize)
         self._arriving: ArrivingRequest | None = None
         self._incomplete_line = b""  # the beginning of a header or of an inline command
         self._has_failed = False

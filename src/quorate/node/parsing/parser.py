@@ -104,7 +104,7 @@ class Parser:
         """
         command = self.look_up(arguments)
         if command is None:
-            raise self._unknown(arguments[0].upper(), arguments)
+            raise self.unknown(arguments)
         return command
 
     def find_checked(self, arguments: Arguments) -> Definition:
@@ -113,9 +113,11 @@ class Parser:
         command.syntax.check_length(arguments)
         return command
 
-    def _unknown(self, name: bytes, arguments: Arguments) -> CommandError:
+    def unknown(self, arguments: Arguments) -> CommandError:
+        """Returns the error for a call that `look_up` does not find."""
         if isinstance(arguments, RefusedRequest):
             return CommandError(arguments.reason)
+        name = arguments[0].upper()
         later = self.table.commands.get(name)
         is_blocking_pop = later is not None and "blocking" in later.flags and name.startswith(b"B")
         if is_blocking_pop and self.level >= Since.COLLECTIONS:

@@ -24,7 +24,7 @@ SLICE_BYTES: Final = 4 * 1024
 """Data is handled by slices of this size, and the clock is read after each.
 
 Data left over from earlier turns is handled one slice per client in turn. The rest of a long value
-is one slice, since it is only copied.
+is added to a slice, since it is only copied.
 """
 UNAUTHENTICATED_SLICE_BYTES: Final = 64
 """The slice of a client that has yet to log in. It counts as at least one refusal."""
@@ -354,13 +354,13 @@ class Clients:
         """Handles one slice; returns the rest, and whether the rest has to wait."""
         if connection in self._refused:
             refused = self._refused[connection]
-            size = max(SLICE_BYTES, refused.missing_bytes)
+            size = refused.missing_bytes + SLICE_BYTES
             refused.receive(data[:size].tobytes(), now)
             return data[size:], False
         if connection in self._unauthenticated and not self.is_unauthenticated(connection):
             self._unauthenticated.remove(connection)
         least = UNAUTHENTICATED_SLICE_BYTES if connection in self._unauthenticated else SLICE_BYTES
-        size = max(least, self._gateway.clients.missing_bytes(connection))
+        size = self._gateway.clients.missing_bytes(connection) + least
         is_congested = self._gateway.clients.client_data(connection, data[:size].tobytes(), now)
         return data[size:], is_congested
 
