@@ -182,6 +182,11 @@ def test_request_limits(longest, beyond):
     assert parse([beyond])[1] is not None
 
 
+def test_limits_beyond_64_bits():
+    limits = RequestLimits(max_arguments=2**70, max_bulk_bytes=2**70, max_request_bytes=2**70)
+    assert parse([PING + PING[:9], PING[9:]], limits) == ([[b"PING"]] * 2, None)
+
+
 def test_endless_request_is_bounded():
     limits = RequestLimits(max_request_bytes=200_000, max_bulk_bytes=150_000)
     parser = RequestParser(limits)
