@@ -36,7 +36,7 @@ class _Reader:
     def __init__(self, null: object, bill: Bill) -> None:
         self.strings = 0
         self.has_zero = False
-        self._null = null
+        self._lua_null = null
         self._bill = bill
 
     def convert(self, value: Any, depth: int) -> object:  # noqa: ANN401  # any value of JSON
@@ -49,7 +49,7 @@ class _Reader:
             return self._object(value, depth)
         if type(value) is list:
             return self._array(value, depth)
-        return self._null if value is None else value
+        return self._lua_null if value is None else value
 
     def _string(self, text: str) -> bytes:
         self.strings += 1

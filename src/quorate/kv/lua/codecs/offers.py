@@ -19,13 +19,13 @@ class Offers:
 
     def __init__(self, lua: Any, null: object) -> None:  # noqa: ANN401  # lupa has no types
         self._table_from: Callable[..., object] = lua.table_from
-        self._null = null
+        self._lua_null = null
         self._writer = JsonWriter(type(lua.table()), type(null), lua.execute(_IS_NEGATIVE))
 
     def read_json(self, document: bytes) -> _Answer:
         bill = Bill()
         try:
-            return self._answer(read_json(document, self._null, bill), bill)
+            return self._answer(read_json(document, self._lua_null, bill), bill)
         except DeclinedError:
             return None
 
