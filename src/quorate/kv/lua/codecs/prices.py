@@ -17,7 +17,7 @@ WRITTEN_FIELD: Final = 60
 LONG_STRING_BYTE: Final = 0.5
 """For each byte of a new string of `HASHED_BYTES` or more."""
 
-JSON_BYTE: Final = 0.5
+JSON_BYTE: Final = 1
 READ_ESCAPE: Final = 24
 CODE_UNIT: Final = 80
 """In addition, for an escape with four digits."""

@@ -11,7 +11,7 @@ local rawget, type, huge = rawget, type, math.huge
 
 local TABLE, ITEM, FIELD = PRICES.TABLE, PRICES.WRITTEN_ITEM, PRICES.WRITTEN_FIELD
 local HASHED_BYTES = PRICES.HASHED_BYTES
-local INDEX, INDEXES_AT_ONCE = 6, 2048 -- for finding the size of a long array
+local INDEX, INDEXES_AT_ONCE = 6, 2048 -- the part of `ITEM` that finds the size of the array
 local ESCAPE_STEP = 8192 -- bytes that are escaped between two pause points
 local FREE_GAP, SHORT_RUN_UNITS = sandbox.FREE_GAP, 500000
 
@@ -120,16 +120,26 @@ local function write_new_key(key, pieces, at)
   return at + 1
 end
 
--- Returns 0 for a table that is written as an object.
-local function array_size(entries)
-  local count, highest = 0, 0
+-- Returns the number of keys and the highest, or nothing if one of them is no index of an array.
+local function count_indexes(entries)
+  local count, highest, is_array = 0, 0, true
   for key in traverse(entries) do
+    if key ~= count + 1 and (type(key) ~= "number" or key < 1 or key % 1 ~= 0) then
+      is_array = false
+      break
+    end
     count = count + 1
-    if key ~= count and (type(key) ~= "number" or key < 1 or key % 1 ~= 0) then return 0 end
     if count % INDEXES_AT_ONCE == 0 then priced.work(INDEX * INDEXES_AT_ONCE) end
     if key > highest then highest = key end
   end
-  if highest > 0x7fffffff then return 0 end
+  priced.work(INDEX * (count % INDEXES_AT_ONCE))
+  if is_array then return count, highest end
+end
+
+-- Returns 0 for a table that is written as an object.
+local function array_size(entries)
+  local count, highest = count_indexes(entries)
+  if not count or highest > 0x7fffffff then return 0 end
   local ratio = settings.sparse_ratio
   if ratio > 0 and highest > count * ratio and highest > settings.sparse_safe then
     return settings.sparse_convert and 0 or fail("Cannot serialise table: excessively sparse array")
@@ -140,7 +150,7 @@ end
 local function write_array(entries, size, pieces, at, depth)
   local mark = "["
   for index = 1, size do
-    build(ITEM)
+    build(ITEM - INDEX)
     local value = rawget(entries, index)
     pieces[at], mark = mark, ","
     at = WRITERS[type(value)](value, pieces, at + 1, depth)

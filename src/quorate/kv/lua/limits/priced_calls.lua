@@ -10,6 +10,7 @@ local sub, concat_at_once = string.sub, table.concat
 
 local INSTALMENT, HASHED_BYTES = PRICES.INSTALMENT, PRICES.HASHED_BYTES
 local LONG_STRING_BYTE = PRICES.LONG_STRING_BYTE
+local CALL_UNITS = 100
 local BYTES_PER_UNIT = 2 -- what `memory.lua` expects any work to allocate
 local BUFFER_BYTES, SMALL_BYTES, PART_ITEMS = 8192, 131072, 16384
 
@@ -97,7 +98,7 @@ function priced.call(body, first, second, third)
   outcome, run.unfinished_bytes = nil, 0
   if not is_resumed then sandbox.halt(problem) end -- too many calls of C are nested
   if not succeeded and type(result) ~= "table" then sandbox.halt(result) end
-  charge(owed)
+  charge(CALL_UNITS + owed)
   if not succeeded then result.raise(result.argument) end
   return result
 end
