@@ -141,8 +141,8 @@ class Bridge:
         """Executes a command, if the units that are left pay for its words."""
         try:
             words = self._read_words(values)
-        except _WordsError as error:
-            return self._word_units, b"refused", error.args[0]
+        except _WordsError as refusal:
+            return self._word_units, b"refused", refusal.args[0]
         budget, units = int(left), self._word_units
         if units > budget and self._has_shortcuts:
             return units, None, None
@@ -168,8 +168,8 @@ class Bridge:
         """Does what `may_call` does, with an answer like that of `call`."""
         try:
             units, may = self.may_call(left, *values)
-        except _WordsError as error:
-            return self._word_units, b"refused", error.args[0]
+        except _WordsError as refusal:
+            return self._word_units, b"refused", refusal.args[0]
         if may is None:
             return units, b"refused", b"Invalid command passed to redis.acl_check_cmd()"
         return units, None, may
