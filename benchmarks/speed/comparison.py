@@ -35,7 +35,7 @@ from typing import Any
 
 from benchmarks.harness.comparison_tables import load_tables, outage_table, program_table
 from benchmarks.harness.ratios import mean_ratio
-from benchmarks.harness.systems.load import Load, Sample, run_load
+from benchmarks.harness.systems.load import Load, LoadError, Sample, run_load
 from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, ZooKeeper
 from benchmarks.harness.systems.outage import measure_outage_s
 from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, prepare
@@ -120,8 +120,13 @@ def compare_versions(version: str, loads: Sequence[str], *, rounds: int, seconds
     for number, group in itertools.product(range(rounds), groups):
         systems = (this, other) if number % 2 else (other, this)
         with this, other:
-            for system in systems:
-                prepare(system, PROGRAM_LOADS.get(group[0], PROGRAM_LOADS["set"]))
+            data = PROGRAM_LOADS.get(group[0], PROGRAM_LOADS["set"])
+            prepare(this, data)
+            try:
+                prepare(other, data)
+            except LoadError as error:
+                report(f"{version} cannot run {group[0]}: {error}")
+                continue
             for name in group:
                 pair = measure_pair(systems, ALL_LOADS[name], rounds=1, seconds=seconds)
                 rates = {system: taken.rate for system, (taken,) in zip(systems, pair, strict=True)}
@@ -132,8 +137,11 @@ def compare_versions(version: str, loads: Sequence[str], *, rounds: int, seconds
                 )
     print(f"\nrate of this checkout / rate of {version}, with its 95 % interval")
     for name, taken in ratios.items():
-        mean, low, high = mean_ratio(taken)
-        print(f"{name:<38}{mean:6.3f}  ({low:.3f} - {high:.3f})")
+        if len(taken) == rounds:
+            mean, low, high = mean_ratio(taken)
+            print(f"{name:<38}{mean:6.3f}  ({low:.3f} - {high:.3f})")
+        else:
+            print(f"{name:<38}{version} has failed")
 
 
 # ------------------------------------------------------------------ the command

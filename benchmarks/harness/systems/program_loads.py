@@ -7,7 +7,7 @@ import hashlib
 import json
 
 import redis
-from benchmarks.harness.systems.load import Load, run_load
+from benchmarks.harness.systems.load import Load, LoadError, run_load
 from benchmarks.harness.systems.system import System
 
 CONNECTIONS = 50
@@ -92,8 +92,15 @@ def filling(load: Load) -> Load:
 
 
 def prepare(system: System, load: Load) -> None:
-    """Gives a running system the data that it has after a long time under this load."""
+    """Gives a running system the data that it has after a long time under this load.
+
+    Raises:
+        LoadError: the system cannot run the load.
+    """
     with redis.from_url(f"redis://{system.servers[0]}") as client:
         for command in load.setup:
-            client.execute_command(*command)
+            try:
+                client.execute_command(*command)
+            except redis.ResponseError as error:
+                raise LoadError(f"{system.name}, {command[0]}: {error}") from error
     run_load(system, filling(load), operations=load.keys)
