@@ -98,6 +98,39 @@ def test_push_that_fails_leaves_the_waiter_waiting(cluster):
     assert waiter.take_replies() == [[b"k", b"b"]]
 
 
+@pytest.mark.parametrize(
+    ("wait", "other_type", "push"),
+    [
+        ("BZPOPMIN k 0", ["LPUSH k a"], "ZADD k 1 x"),
+        ("BLPOP k 0", ["XADD k * f a"], "RPUSH k x"),
+        ("BLPOP k 0", ["SET k a", "RPUSH k a"], "RPUSH k x"),
+    ],
+)
+def test_key_of_another_type_does_not_end_a_wait(cluster, wait, other_type, push):
+    waiter = cluster.send(cluster.leader, wait)
+    cluster.send(cluster.leader, *other_type)
+    cluster.run(50 * MS)
+    assert not waiter.take()
+    cluster.call("DEL k")
+    cluster.call(push)
+    assert b"\r\nx\r\n" in waiter.take()
+
+
+def test_destination_of_another_type_ends_a_wait_at_the_first_push(cluster):
+    waiter = cluster.send(cluster.leader, "BLMOVE k to LEFT LEFT 0")
+    cluster.call("SET to string")
+    cluster.call("RPUSH k a")
+    assert waiter.take().startswith(b"-WRONGTYPE")
+
+
+def test_call_does_not_count_as_blocked_before_its_read_index(cluster):
+    waiter, observer = cluster.leader.connect(), cluster.leader.connect()
+    waiter.send("BLPOP", "k", "0")
+    observer.send("INFO", "clients")
+    cluster.settle()
+    assert b"\nblocked_clients:0" in observer.take()
+
+
 def test_timeout_before_the_end_of_a_batch_takes_a_read_index_and_writes_nothing(cluster):
     cluster.loses = lambda packet: packet.to == cluster.follower.id
     waiter = cluster.follower.connect()

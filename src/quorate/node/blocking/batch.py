@@ -5,7 +5,8 @@ client of the same node, the attempt follows it in the same entry. The job then 
 Raft instead of two, and a call that has just arrived needs no read index.
 
 Such an attempt claims nothing, because no state shows its element. If the push fails, or another
-command takes the element first, the attempt finds nothing, like any other that loses a race.
+command takes the element first, the attempt finds nothing, like any other that loses a race. If it
+meets a key of another type, a waiter that had found nothing before goes on waiting.
 """
 
 from quorate.node.connections.waiter import Waiter

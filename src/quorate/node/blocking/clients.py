@@ -94,7 +94,8 @@ class BlockedClients:
 
     def counts(self) -> BlockedCounts:
         """Counts the waiters that are past their read index."""
-        blocked = [each for each in self._waiters.values() if each.connection.is_blocked]
+        waiters = self._waiters.values()
+        blocked = [each for each in waiters if each.connection.is_blocked and not each.is_new]
         keys = {(each.database, probe[1]) for each in blocked for probe in each.demand.sources}
         watched = {
             (each.database, probe[1])
@@ -279,7 +280,7 @@ class BlockedClients:
 
     def _follow_pushes(self, source: Source, pushes: int, now: int) -> int:
         """Makes attempts for elements that are not pushed yet; returns for how many elements."""
-        if self._probes.supply(source) is None:  # an attempt would end the wait with an error
+        if self._probes.supply(source) is None:  # an attempt would fail
             return 1
         share = self.turns.share_of_pushed(source, pushes)
         while share > 0:
@@ -288,7 +289,7 @@ class BlockedClients:
                 break
             self.queues.remove(waiter)
             if self._is_permitted(waiter, now):
-                self._attempt(waiter, self.turns.new_turn(), now)
+                self._attempt(waiter, self.turns.new_turn(), now, is_speculative=waiter.was_empty)
             share -= waiter.demand.count
         return pushes
 
@@ -303,15 +304,15 @@ class BlockedClients:
             turn = self.turns.hold(source, elements, now) if elements else self.turns.new_turn()
             self._finish(waiter, encode_integer(turn), now)
         elif elements:
-            self._attempt(waiter, self.turns.claim(source, elements), now)
+            self._attempt(waiter, self.turns.claim(source, elements), now, is_speculative=False)
         else:
             self._read_again(waiter, now)
 
-    def _attempt(self, waiter: Waiter, turn: int, now: int) -> None:
+    def _attempt(self, waiter: Waiter, turn: int, now: int, *, is_speculative: bool) -> None:
         """Submits an attempt that expires when its client may get `UNKNOWN`."""
         date_ms = self._replica.state.stored_date_at(self._replica.raft.time_ms(now))
         timeout_ms = self._parser.limits.command_timeout_us // 1000
-        waiter.is_new = False
+        waiter.is_new, waiter.is_speculating = False, is_speculative
         self.attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
         if waiter.connection.wait is None:
             self._wait(waiter)
@@ -335,14 +336,20 @@ class BlockedClients:
         elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
             waiter.turn = 0
             self._request_read_index(waiter, now)
+        elif waiter.is_speculating and _is_wrong_type(outcome.reply):
+            self._wait_again(waiter, now)  # as in Redis, a key of another type wakes no waiter
         elif outcome.encoded:
             self._finish(waiter, outcome.encoded, now)
         else:
-            waiter.turn, waiter.was_empty = 0, True
-            if waiter.is_ending:
-                self._finish(waiter, waiter.last_reply, now)
-            else:
-                self.queues.add(waiter)
+            waiter.was_empty = True
+            self._wait_again(waiter, now)
+
+    def _wait_again(self, waiter: Waiter, now: int) -> None:
+        waiter.turn = 0
+        if waiter.is_ending:
+            self._finish(waiter, waiter.last_reply, now)
+        else:
+            self.queues.add(waiter)
 
     def machine_replaced(self) -> None:
         """Looks at all waiters again, because a snapshot has skipped events."""
@@ -442,6 +449,10 @@ class BlockedClients:
         if connection.wait is not None:
             connection.wait.on_end = None
             self._waits.end(connection, now)
+
+
+def _is_wrong_type(reply: Reply) -> bool:
+    return type(reply) is ErrorReply and reply.code == "WRONGTYPE"
 
 
 def _close(connection: Connection) -> None:

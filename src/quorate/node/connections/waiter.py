@@ -32,12 +32,13 @@ class Waiter:
         is_muted: whether the client wants no reply.
         slot: that of its read under way; None if there is none, or if that read found nothing.
         is_queued: whether it is in its queues.
-        is_new: whether it is there before its read index or its first attempt.
+        is_new: whether it has had neither a read index nor an attempt yet.
         is_due: whether it has to be executed, whatever its sources hold.
         was_empty: whether all sources were empty at one instant since it arrived. Only then is
             nil a true reply.
         turn: that of its attempt in flight; 0 if there is none.
         attempted_at: when that attempt began.
+        is_speculating: whether that attempt follows a push, after the call had found nothing.
         is_ending: whether it takes `last_reply` unless the attempt in flight finds something.
         last_reply: encoded; empty if the connection is closed without a reply.
         is_closing: whether the connection ends with this call.
@@ -58,6 +59,7 @@ class Waiter:
         "is_muted",
         "is_new",
         "is_queued",
+        "is_speculating",
         "last_reply",
         "on_finish",
         "rank",
@@ -97,6 +99,7 @@ class Waiter:
         self.was_empty = False
         self.turn = 0
         self.attempted_at = 0
+        self.is_speculating = False
         self.is_ending = False
         self.last_reply = encode_reply(NULL_ARRAY, connection.state.protocol)
         self.is_closing = False
