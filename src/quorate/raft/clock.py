@@ -7,7 +7,6 @@ server compares its clock with another's.
 
 If no leader is heard for `MAX_SILENCE_US`, cluster time pauses: it later resumes where it stopped.
 To make up for the pause, the next leader records the Unix time in its first entry. A cluster time
-from typing import Final
 from before the pause is wrong for a log that has this entry, and one from after the pause is wrong
 for a log that lacks it. So each server tracks the range of last log terms for which its time is
 valid.

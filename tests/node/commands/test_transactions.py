@@ -9,6 +9,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
+from quorate.protocol.levels import Since
 from quorate.wire.announcement import Levels
 from quorate.wire.resp_limits import LargeRequestLimits
 
@@ -71,6 +72,7 @@ def in_one_piece(*lines):
     return b"".join(encode(*line.split()) for line in lines)
 
 
+@pytest.mark.parametrize("levels", [Levels(1, Since.READ_TRANSACTIONS)])
 @pytest.mark.parametrize(("line", "reply"), [("INCR k", b":1\r\n"), ("GET k", b"$-1\r\n")])
 def test_transaction_in_one_piece_is_answered_in_one_piece(cluster, line, reply):
     client = cluster.leader.connect()
@@ -78,6 +80,29 @@ def test_transaction_in_one_piece_is_answered_in_one_piece(cluster, line, reply)
     cluster.settle()
     assert client.take() == b"+OK\r\n+QUEUED\r\n*1\r\n" + reply
     assert cluster.leader.node.meter.client_traffic.writes == 1
+
+
+@pytest.mark.parametrize("levels", [Levels(1, Since.READ_TRANSACTIONS)])
+@pytest.mark.parametrize(("line", "code"), [("INCR k", b"-UNKNOWN "), ("GET k", b"-UNAVAILABLE ")])
+def test_transaction_in_one_piece_is_answered_without_a_majority(cluster, line, code):
+    leader = cluster.leader
+    client = leader.connect()
+    cluster.isolate(leader.node.raft.me)
+    client.send_raw(in_one_piece("MULTI", line, "EXEC"))
+    cluster.run(NodeLimits().command_timeout_us + SECOND)
+    assert client.take().startswith(b"+OK\r\n+QUEUED\r\n" + code)
+
+
+@pytest.mark.parametrize("pending", [1, 1024])
+def test_transactions_are_answered_after_the_client_has_finished(levels, pending):
+    cluster = Cluster(levels=levels, limits=NodeLimits(connection_pending=pending))
+    cluster.run_until_led()
+    client = cluster.leader.connect()
+    client.send_raw(in_one_piece(*["MULTI", "INCR k", "EXEC"] * 2, "MULTI", "INCR k"))
+    client.finish()
+    cluster.settle()
+    queued = b"+OK\r\n+QUEUED\r\n"
+    assert client.take() == queued + b"*1\r\n:1\r\n" + queued + b"*1\r\n:2\r\n" + queued
 
 
 def test_replies_of_transactions_keep_their_order_in_any_two_pieces(cluster):
