@@ -234,10 +234,10 @@ def test_node_pending_bytes_small_requests(new_follower, request_):
     for client in clients:
         client.send("GET", "k")
     cluster.settle()
+    for client in clients:
+        client.send_raw(*requests)  # into a queue of the test, which must not be measured
     tracemalloc.start()
     try:
-        for client in clients:
-            client.send_raw(*requests)
         cluster.settle()
         taken = tracemalloc.get_traced_memory()[0]
     finally:

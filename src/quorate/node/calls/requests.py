@@ -35,7 +35,11 @@ class Read:
         may_take_long: whether it runs in slices.
     """
 
-    __slots__ = ("cost_keys", "may_take_long", "query", "returned", "to_reply")
+    __slots__ = ("may_take_long", "query", "to_reply")
+
+    # Every `Request` has these. They are equal for all reads, and so need no slots.
+    returned: Query | None = None
+    cost_keys: tuple[int, ...] = ()
 
     def __init__(
         self,
@@ -47,8 +51,6 @@ class Read:
         self.query = query
         self.to_reply = to_reply
         self.may_take_long = may_take_long
-        self.returned: Query | None = None
-        self.cost_keys: tuple[int, ...] = ()
 
     def reply(self, result: Reply) -> Reply:
         """Returns the reply for the machine's result."""
