@@ -9,6 +9,7 @@ from quorate.protocol.replies import Reply
 INFORMATION = NodeFamily("server", "Information")
 
 _LONGEST_NAME = 16
+_DEFAULT_SECTIONS = [section for section in SECTIONS if section.is_default]
 
 
 @INFORMATION.command(
@@ -18,13 +19,17 @@ _LONGEST_NAME = 16
     Trait.SHOWS_OWN_WRITES,
 )
 def info(context: NodeContext, *names: bytes) -> Reply:
-    wanted = {name[:_LONGEST_NAME].lower() for name in names} or {b"default"}
-    sections = [section for section in SECTIONS if _is_wanted(section, wanted)]
+    sections = _named_sections(names) if names else _DEFAULT_SECTIONS
     texts = context.node.info_texts  # each is made at most once per turn
     if missing := [section for section in sections if section.title not in texts]:
         sources = context.sources()
         texts.update({section.title: section.describe(sources) for section in missing})
     return "\r\n".join([texts[section.title] for section in sections])
+
+
+def _named_sections(names: tuple[bytes, ...]) -> list[InfoSection]:
+    wanted = {name[:_LONGEST_NAME].lower() for name in names}
+    return [section for section in SECTIONS if _is_wanted(section, wanted)]
 
 
 def _is_wanted(section: InfoSection, wanted: set[bytes]) -> bool:
