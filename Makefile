@@ -53,7 +53,8 @@ test: $(INSTALLED)  ## the quick tests: first within one process, then with real
 
 test-compiled: $(INSTALLED) $(COMPILED)  ## the quick tests of compiled modules, and that they do what their source does
 	$(IN_PROCESS) -m "$(QUICK) and not processes" tests/house/test_compilation.py \
-	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server
+	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
+	    tests/client tests/lab
 
 test-long: $(INSTALLED)  ## the tests that take a second or more; their servers are compiled after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
