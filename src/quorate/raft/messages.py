@@ -215,7 +215,7 @@ class ForwardAnswer(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=Fal
 class ReplicaReport(msgspec.Struct, frozen=True, array_like=True, tag=17, gc=False):
     """Checksums of the sender's state machine. It bypasses Raft, and has no answer.
 
-    Only servers with the feature `comparison` get it. `id` and `term` are 0.
+    Only servers with the feature `replica-comparison` get it. `id` and `term` are 0.
     """
 
     id: Number

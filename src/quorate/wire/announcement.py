@@ -71,7 +71,7 @@ PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
 
-COMPARISON = "comparison"
+COMPARISON = "replica-comparison"
 """Receives `ReplicaReport`, and compares its replica by it (`node.cluster.comparison`)."""
 
 CLOCKS = "clocks"

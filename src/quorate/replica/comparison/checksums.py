@@ -5,12 +5,12 @@ covered, a single write can be compared without waiting for more, and a mismatch
 entry.
 
 Nodes of different releases compare these numbers: a change to the definition needs a new feature
-(`wire.announcement`). CRC-32 is used because zlib computes it in C on every platform.
+(`wire.announcement`).
 """
 
 from typing import Final
-from zlib import crc32
 
+from quorate.codec import crc32c
 from quorate.codec.batch import OperationResult, SubmissionOutcomes, encode_results
 from quorate.raft.entry import Entry
 
@@ -23,9 +23,9 @@ _MAX_COPIED_BYTES: Final = 256 * 1024
 
 def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes: int) -> bytes:
     """Returns the checksum of an entry and its replies, which have this total length."""
-    checksum = crc32(entry.data, (entry.term + entry.time_ms) & 0xFFFF_FFFF)
+    checksum = crc32c.extend((entry.term + entry.time_ms) & 0xFFFF_FFFF, entry.data)
     if reply_bytes <= _MAX_COPIED_BYTES:
-        checksum = crc32(encode_results(results), checksum)
+        checksum = crc32c.extend(checksum, encode_results(results))
     else:
         for result in results:
             checksum = _extend_without_copy(checksum, result)
@@ -34,9 +34,10 @@ def checksum_of(entry: Entry, results: tuple[OperationResult, ...], reply_bytes:
 
 def _extend_without_copy(checksum: int, result: OperationResult) -> int:
     if not isinstance(result, SubmissionOutcomes):
-        return crc32(encode_results((result,)), checksum)
+        return crc32c.extend(checksum, encode_results((result,)))
     for outcome in result.outcomes:
-        checksum = crc32(outcome if isinstance(outcome, bytes) else bytes([outcome]), checksum)
+        reply = outcome if isinstance(outcome, bytes) else bytes([outcome])
+        checksum = crc32c.extend(checksum, reply)
     return checksum
 
 
