@@ -1,6 +1,7 @@
 """What only `AsyncClerk` has: concurrent calls, cancellation and event loops."""
 
 import asyncio
+import copy
 
 import pytest
 from tests.client.core.fake_cluster import FakeCluster
@@ -79,6 +80,12 @@ async def test_close_ends_calls(cluster):
 
 
 @on_both_loops
+async def test_unused_clerk_can_be_copied():  # as `dataclasses.asdict` does with its fields
+    clerk = AsyncClerk("127.0.0.1:1")
+    await copy.deepcopy(clerk).close()
+    await clerk.close()
+
+
 async def test_close_while_connecting():
     clerk = AsyncClerk("nowhere.invalid:1")
     write = asyncio.create_task(clerk.append("k", "x"))

@@ -214,3 +214,7 @@ def test_long_arrays(length, chunk_bytes):
     data = b"*%d\r\n%b" % (length, b"".join(item for item, _ in items)) + b":7\r\n" * 70
     chunks = [data[start : start + chunk_bytes] for start in range(0, len(data), chunk_bytes)]
     assert parse(chunks) == ([[value for _, value in items], *[7] * 70], None)
+
+
+def test_limit_may_be_a_float():
+    assert type(ReplyLimits(max_reply_bytes=1e6).max_reply_bytes) is int

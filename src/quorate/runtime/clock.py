@@ -6,12 +6,10 @@ from typing import Final
 SLICE_US: Final = 4_000
 """How long a command runs before the node attends to Raft and its other clients."""
 
-_monotonic_ns: Final = time.monotonic_ns
-
 
 def monotonic_us() -> int:
     """Returns the current time for a node, in microseconds of the monotonic clock."""
-    return _monotonic_ns() // 1000
+    return time.monotonic_ns() // 1000
 
 
 def wall_clock_ms() -> int:

@@ -91,3 +91,6 @@ class ReplyLimits(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     max_reply_bytes: int = 1024 * 1024 * 1024
+
+    def __post_init__(self) -> None:
+        convert_numbers(self)

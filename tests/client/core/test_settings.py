@@ -18,7 +18,14 @@ def test_floats_become_integers():
     settings = ClerkSettings(connect_timeout_us=2e6, reply_timeout_us=math.inf)
     assert type(settings.connect_timeout_us) is type(settings.reply_timeout_us) is int
     assert settings.connect_timeout_us == 2_000_000
-    assert settings.reply_timeout_us > 10 * 365 * 86_400 * 1_000_000
+    assert 20 * 86_400_000 < settings.reply_timeout_us // 1000 < 2**31  # what `poll` can wait
+
+
+def test_fields_of_a_subclass_are_left_alone():
+    class OwnSettings(ClerkSettings, frozen=True):
+        pause_s: float = 2.5
+
+    assert OwnSettings().pause_s == 2.5
 
 
 def test_backoff_bounds_are_in_order():

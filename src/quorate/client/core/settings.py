@@ -2,8 +2,8 @@
 
 import msgspec
 
-_MOST = 10**15
-"""Stands for larger numbers and for infinity. As a time it is over 30 years."""
+_MOST = 2 * 10**12
+"""Stands for larger numbers and for infinity: 23 days, nearly the longest timeout of `poll`."""
 
 
 class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +51,7 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         # The compiled core takes only the annotated types, but programs write `5e6` too.
-        for name in self.__struct_fields__:
+        for name in ClerkSettings.__struct_fields__:
             if name == "learns_servers":
                 msgspec.structs.force_setattr(self, name, bool(self.learns_servers))
             elif (number := getattr(self, name)) >= 1:
