@@ -86,6 +86,7 @@ def test_generated_calls_have_one_result_and_one_price(only_lua, name, count):
         *(b'{"a":[1],"b":2,"a":3}', rb'{"a":"\"\"","a":1}', rb'{"a":1,"\u0061":"\u0022\u0022"}'),
         *(rb'["\\","\\\"","\\u0041","\ud83d\ude00"]', rb'"\ud83d"', rb'"\udc00\ud83d"'),
         *(b'"\xff"', b'"\xed\xa0\x80"', b'"\xc0\x80"', b'"\n"', b"\xef\xbb\xbf1", b"[1] \0 x"),
+        *(b"-" + b"9" * 30, b"-" + b"9" * 31, b"0." + b"1" * 29, b"0." + b"1" * 28 + b"e1"),
         *(b"[" * depth + b"]" * depth for depth in (32, 33, 1000)),
         *(b"[%s1]" % (b"1," * count) for count in (2079, 2080)),
     ],
@@ -142,6 +143,29 @@ def test_strings_with_one_hash_have_one_price(only_lua):
           cjson.decode(cjson.encode(words)) cmsgpack.unpack(cmsgpack.pack(words))
         end"""
     assert outcome(script, sandbox=SANDBOX) == outcome(script, sandbox=only_lua)
+
+
+@pytest.mark.parametrize(
+    ("call", "argument"),
+    [
+        ("cjson.encode({ARGV[1]})", b"\1" * 31),
+        ("cjson.decode(ARGV[1])", b'"%s\\n"' % (b"x" * 200)),
+        ("cjson.decode(ARGV[1])", b'"\\n%s"' % (b"x" * 200)),
+        ("cjson.decode(ARGV[1])", b"1" * 200),
+        ("cjson.decode(ARGV[1])", b"0." + b"1" * 198),
+    ],
+    ids=["escaped", "before an escape", "after an escape", "integer", "fraction"],
+)
+def test_long_pieces_are_priced_as_strings_that_may_share_a_hash(only_lua, call, argument):
+    """A string of the length of a piece becomes dearer only if the pieces have been counted."""
+    size = 6 * len(argument) if "encode" in call else 200
+    start = f"string.rep('x', 5e6) for _ = 1, 200 do {call} end"
+
+    def steps(length, sandbox=SANDBOX):
+        script = f"{start} local last = 'x' .. ARGV[2]"
+        return outcome(script, argument, b"y" * (length - 1), sandbox=sandbox)[1]
+
+    assert steps(size) == steps(size, only_lua) > steps(size + 3)
 
 
 def test_python_takes_usual_documents():

@@ -373,3 +373,14 @@ def test_script_cannot_feign_a_lack_of_memory(text):
     for catcher in ["pcall(f)", "pcall(coroutine.wrap(f))", SORT]:
         assert run(f"{start} return select(2, {catcher})") == b"not enough memory"
     assert "not enough memory" in run(f"{start} f()").text
+
+
+def test_a_length_costs_as_much_as_a_call():
+    """`#` walks through the whole of a table that is built against its binary search."""
+
+    def steps(expression):
+        host = EchoHost()
+        run(f"local t, x = {{}} for _ = 1, 1000 do x = {expression} end", host=host)
+        return host.steps
+
+    assert steps("#t") - steps("t") > 2 * 1000

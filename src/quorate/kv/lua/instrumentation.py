@@ -182,6 +182,8 @@ class _Rewriter:
             return [] if self._is_number(b) or self._is_number(c) else self._call(b"compare", b, c)
         if opcode in _ARITHMETIC or opcode in (op.MOD, op.POW, op.UNM, op.FORPREP):
             return self._before_arithmetic(opcode, a, b, c)
+        if opcode == op.LEN:  # the call is part of the price: a misleading table makes `#` linear
+            return self._call_with(b"charge", self._price(word))
         is_in_series = opcode == op.CLOSURE and self._rules.has_shortcuts
         units = self._series_price(index) if is_in_series else self._price(word)
         added = self._charge(units) if units else []

@@ -51,7 +51,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "abaec665"),
+        ("83b7ba46", "4ffe0fef"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -59,7 +59,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "d3f3fa29"),
+        ("089d190d", "5984ac79"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -68,7 +68,7 @@ PROBES = (
     ),
     LuaProbe(
         "arithmetic",
-        ("dc1e6f66", "b66c4ae1"),
+        ("dc1e6f66", "194a6da5"),
         """for _, n in ipairs({0.1, -7.3, 1e17, 123456.789}) do
              add(struct.pack('>dddd', n % 0.3, n % -3, n * 0.1 + 0.7, math.fmod(n, 0.7)))
            end
@@ -76,7 +76,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "2930a8d0"),
+        ("91399708", "08ac8356"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -85,7 +85,7 @@ PROBES = (
     ),
     LuaProbe(
         "JSON and MessagePack",
-        ("cad7d06e", "c4959451"),
+        ("cad7d06e", "6afe6a92"),
         r"""local function show(value)
              if type(value) ~= 'table' then return add(tostring(value)) end
              value[20], value.new = 1, 2
@@ -105,7 +105,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order and case of strings",
-        ("cee0535e", "3fb473a4"),
+        ("cee0535e", "2bfcf57d"),
         """local words = {'b', 'B', 'a', '_', '\\233', 'a\\0b', 'a\\0a', '10', '9', ''}
            table.sort(words)
            add(table.concat(words, ' '):upper(), (string.gsub('\\233a_1', '%w', '.')))""",

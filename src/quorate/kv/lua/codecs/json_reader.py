@@ -6,9 +6,20 @@ from typing import Any, Final
 import msgspec
 
 from quorate.kv.lua.codecs.prices import CODE_UNIT, FIELD, ITEM, READ_ESCAPE, Bill, DeclinedError
+from quorate.kv.lua.similar_strings import HASHED_BYTES
 
-# Python's `float` rounds correctly, as `strtod` does, whatever msgspec would do.
-_DECODE: Final = msgspec.json.Decoder(float_hook=float).decode
+_LONG_INTEGER: Final = 1e29
+"""Lua pays for the text of a number of `HASHED_BYTES` or more. A smaller integer is shorter."""
+
+
+def _read_fraction(text: str) -> float:
+    """Python's `float` rounds correctly, as `strtod` does, whatever msgspec would do."""
+    if len(text) >= HASHED_BYTES:
+        raise DeclinedError
+    return float(text)
+
+
+_DECODE: Final = msgspec.json.Decoder(float_hook=_read_fraction).decode
 _NEGATIVE_ZERO: Final = re.compile(rb"-0(?:[,\]}\s]|$)")
 
 
@@ -43,13 +54,18 @@ class _Reader:
         if type(value) is str:
             return self._string(value)
         if type(value) is int:
-            self.has_zero = self.has_zero or value == 0
-            return float(value)
+            return self._integer(float(value))
         if type(value) is dict:
             return self._object(value, depth)
         if type(value) is list:
             return self._array(value, depth)
         return self._lua_null if value is None else value
+
+    def _integer(self, number: float) -> float:
+        if abs(number) >= _LONG_INTEGER:
+            raise DeclinedError
+        self.has_zero = self.has_zero or number == 0
+        return number
 
     def _string(self, text: str) -> bytes:
         self.strings += 1

@@ -3,7 +3,7 @@
 local sandbox = ...
 local charge, null, priced = sandbox.charge, sandbox.null, sandbox.priced
 local read_in_python, PRICES = sandbox.python.read_json, sandbox.PRICES
-local build, fail = priced.build, priced.fail
+local build, fail, made = priced.build, priced.fail, sandbox.made
 local byte, char, find, match, sub = string.byte, string.char, string.find, string.match, string.sub
 local floor, huge, tonumber = math.floor, math.huge, tonumber
 
@@ -76,7 +76,7 @@ local function read_escaped(at, quote, expected)
   local pieces, filled = {}, 0
   while backslash < quote do
     build(PRICES.READ_ESCAPE)
-    pieces[filled + 1] = sub(text, at, backslash - 1)
+    pieces[filled + 1] = priced.piece(sub(text, at, backslash - 1))
     at = backslash + 2
     local piece = ESCAPES[sub(text, at - 1, at - 1)]
     if not piece then piece, at = read_unicode(backslash, expected) end
@@ -86,7 +86,7 @@ local function read_escaped(at, quote, expected)
     if quote < at then quote = find(text, '"', at, true) or huge end
   end
   if quote == huge then refuse(expected, "unexpected end of string", #text + 1) end
-  pieces[filled + 1] = sub(text, at, quote - 1)
+  pieces[filled + 1] = priced.piece(sub(text, at, quote - 1))
   return priced.join(pieces, filled + 1), quote + 1
 end
 
@@ -118,7 +118,7 @@ local function read_any_number(at)
   end
   local after = match(text, digits, start)
   after = match(text, exponent, after) or after
-  return sandbox.number(sub(text, at, after - 1)), after, is_strict
+  return sandbox.number(made(sub(text, at, after - 1))), after, is_strict
 end
 
 -- Reads a number, a boolean or null.
@@ -126,9 +126,10 @@ local function read_word(at, code, expected)
   local word = WORDS[code]
   if word and sub(text, at, at + #word - 1) == word then return WORD_VALUES[word], at + #word end
   local digits, ending = match(text, "^(-?%d+%.?%d*)(.?)", at)
+  if digits and #digits >= HASHED_BYTES then made(digits) end
   if digits and ending ~= "x" and ending ~= "X" and (is_lenient or not find(digits, "^-?0%d")) then
     if ending == "e" or ending == "E" then
-      digits = match(text, "^-?%d+%.?%d*[eE][-+]?%d+", at) or digits
+      digits = made(match(text, "^-?%d+%.?%d*[eE][-+]?%d+", at) or digits)
     end
     return tonumber(digits), at + #digits
   end
@@ -220,9 +221,14 @@ end
 READERS[OPEN_OBJECT], READERS[OPEN_ARRAY] = read_object, read_array
 for code in pairs(IS_SPACE) do READERS[code] = read_after_space end
 
+local function suits_python(document, settings)
+  return #document <= PRICES.MAX_BYTES and settings.decode_max_depth >= PRICES.MAX_DEPTH
+    and (not find(document, "\\", 1, true) or priced.is_short_run) -- escapes make pieces
+end
+
 local function decode(document, settings)
   charge(PRICES.JSON_BYTE * #document)
-  if #document <= PRICES.MAX_BYTES and settings.decode_max_depth >= PRICES.MAX_DEPTH then
+  if suits_python(document, settings) then
     local is_done, value = priced.offer(read_in_python, document)
     if is_done then return value end
   end

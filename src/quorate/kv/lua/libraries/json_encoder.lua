@@ -13,7 +13,7 @@ local TABLE, ITEM, FIELD = PRICES.TABLE, PRICES.WRITTEN_ITEM, PRICES.WRITTEN_FIE
 local HASHED_BYTES = PRICES.HASHED_BYTES
 local INDEX, INDEXES_AT_ONCE = 6, 2048 -- the part of `ITEM` that finds the size of the array
 local ESCAPE_STEP = 8192 -- bytes that are escaped between two pause points
-local FREE_GAP, SHORT_RUN_UNITS = sandbox.FREE_GAP, 500000
+local FREE_GAP = sandbox.FREE_GAP
 
 local MAX_DEPTH = 1000 -- whatever the settings say
 local MAX_CACHED_KEYS, MAX_CACHED_KEY_BYTES = 1024, 28
@@ -42,11 +42,12 @@ local WRITERS = {}
 local function write_escaped(text, pieces, at)
   for first = 1, #text, ESCAPE_STEP do
     if first > 1 then python.pause() end
-    local part = sub(text, first, first + ESCAPE_STEP - 1)
+    local part = text
+    if #text > ESCAPE_STEP then part = priced.piece(sub(text, first, first + ESCAPE_STEP - 1)) end
     local piece, count = gsub(part, '["\\/\1-\31\127%z]', ESCAPES)
     build(PRICES.WRITTEN_ESCAPE * count)
     at = at + 1
-    pieces[at] = piece
+    pieces[at] = priced.piece(piece)
   end
   pieces[at + 1] = '"'
   return at + 2
@@ -186,16 +187,15 @@ function WRITERS.table(entries, pieces, at, depth)
 end
 
 -- Python knows no price for empty slots (`traverse`). It copies a string before it sees its length,
--- which only the work so far bounds (`calls.lua`). Work that it declines is not paid for, so a run
--- is declined only once.
+-- which only the work so far bounds (`calls.lua`).
 local function suits_python(run)
-  if run.is_declined or precision ~= 14 or max_depth < PRICES.MAX_DEPTH then return false end
+  if not priced.is_short_run then return false end -- first, since `removed` may be huge
   local gap = run.widest
   for _, count in next, run.removed do
     gap = gap + count + 1
     if gap > FREE_GAP then break end
   end
-  return gap <= FREE_GAP and run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
+  return gap <= FREE_GAP and precision == 14 and max_depth >= PRICES.MAX_DEPTH
 end
 
 local function encode(value, chosen_settings)
@@ -204,7 +204,6 @@ local function encode(value, chosen_settings)
   if type(value) == "table" and suits_python(sandbox.run) then
     local is_done, text = priced.offer(python.write_json, value)
     if is_done then return text end
-    sandbox.run.is_declined = true
   end
   local pieces = {}
   return priced.join(pieces, WRITERS[type(value)](value, pieces, 1, 1) - 1)

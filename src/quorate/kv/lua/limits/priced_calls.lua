@@ -10,7 +10,7 @@ local sub, concat_at_once = string.sub, table.concat
 
 local INSTALMENT, HASHED_BYTES = PRICES.INSTALMENT, PRICES.HASHED_BYTES
 local LONG_STRING_BYTE = PRICES.LONG_STRING_BYTE
-local CALL_UNITS = 100
+local CALL_UNITS, SHORT_RUN_UNITS = 100, 500000
 local BYTES_PER_UNIT = 2 -- what `memory.lua` expects any work to allocate
 local BUFFER_BYTES, SMALL_BYTES, PART_ITEMS = 8192, 131072, 16384
 
@@ -26,6 +26,12 @@ priced.thread = sandbox.create_thread(function()
 end)
 resume(priced.thread)
 
+-- Runs only at the start of a call and at an instalment. Within a cheaper call the answer must not
+-- change, since Python makes the charges of `made` at its end.
+local function note_length_of(run)
+  priced.is_short_run = run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
+end
+
 -- Pays for work that builds the result. Its memory counts as held until the call ends.
 local function build(units)
   owed = owed + units
@@ -34,6 +40,7 @@ local function build(units)
   run.unfinished_bytes = run.unfinished_bytes + (owed - owed_for_work) * BYTES_PER_UNIT
   units, owed, owed_for_work = owed, 0, 0
   charge(units)
+  note_length_of(run)
 end
 priced.build = build
 
@@ -48,6 +55,13 @@ function priced.cut(text, first, last)
   local size = last - first + 1
   if size >= HASHED_BYTES then build(LONG_STRING_BYTE * size) end
   return (sandbox.made(sub(text, first, last)))
+end
+
+-- Takes and returns a new string that is only a piece of a result. Pieces may share a hash too.
+-- Python makes none, so they are free in a short run, and a long run leaves such work to Lua.
+function priced.piece(text)
+  if #text < HASHED_BYTES or priced.is_short_run then return text end
+  return (sandbox.made(text))
 end
 
 -- Joins the first `count` strings of a list. The price depends only on the result.
@@ -65,8 +79,11 @@ function priced.join(pieces, count)
   return (sandbox.made(concat(pieces, "", 1, count)))
 end
 
-local function accept(units, result, ...)
-  if not units then return false end
+local function accept(convert, units, result, ...)
+  if not units then
+    sandbox.run[convert] = "declined"
+    return false
+  end
   local long_strings = { ... }
   for index = 1, #long_strings do sandbox.made(long_strings[index]) end
   build(units)
@@ -75,9 +92,11 @@ end
 
 -- Offers the whole work of a call to a function of `codecs/offers.py`. Returns whether that has
 -- done it, and the result. Such work costs less than an instalment, so the charges have the order
--- that they would have in Lua: first those of `made`, and then the rest.
+-- that they would have in Lua: first those of `made`, and then the rest. Work that a function
+-- declines is not paid for, so that function gets no further offer in this run.
 function priced.offer(convert, input)
-  return accept(convert(input))
+  if sandbox.run[convert] == "declined" then return false end
+  return accept(convert, convert(input))
 end
 
 -- Ends the call with the error of `raise(argument)`, which needs the stack of the script.
@@ -93,6 +112,7 @@ end
 function priced.call(body, first, second, third)
   local run = sandbox.run
   owed, owed_for_work, run.unfinished_bytes = 0, 0, 0
+  note_length_of(run)
   local is_resumed, problem = resume(priced.thread, body, first, second, third)
   local result = outcome
   outcome, run.unfinished_bytes = nil, 0
