@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+import pickle
 
 import pytest
 from tests.client.core.fake_cluster import FakeCluster
@@ -83,6 +84,7 @@ async def test_close_ends_calls(cluster):
 async def test_unused_clerk_can_be_copied():  # as `dataclasses.asdict` does with its fields
     clerk = AsyncClerk("127.0.0.1:1")
     await copy.deepcopy(clerk).close()
+    await pickle.loads(pickle.dumps(clerk)).close()
     await clerk.close()
 
 

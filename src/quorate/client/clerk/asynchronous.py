@@ -41,6 +41,17 @@ class AsyncClerk(BaseClerk[Async]):
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._driver = AsyncDriver(servers, access, settings)
         self._waiting = AsyncWaitingDriver(self._driver, servers, access, settings)
+        self._arguments = servers, access, settings
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leaves the drivers out: a copy gets its own connections and sessions."""
+        return {
+            name: value for name, value in vars(self).items() if name not in {"_driver", "_waiting"}
+        }
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        self._start(*self._arguments)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:

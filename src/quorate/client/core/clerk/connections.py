@@ -16,8 +16,6 @@ This module sends and answers the Clerk's own queries, and does not know what ot
 from collections import deque
 from collections.abc import Sequence
 
-from mypy_extensions import mypyc_attr
-
 from quorate.client.core.causes import IS_REDIS
 from quorate.client.core.clerk.access_failures import AccessFailures
 from quorate.client.core.clerk.link import (
@@ -70,7 +68,6 @@ Unanswered = Sequence[ClerkRequest]
 """Requests whose connection ended before their replies arrived, in the order sent."""
 
 
-@mypyc_attr(serializable=True)  # for `copy.deepcopy` of an `AsyncClerk`
 class ServerConnections:
     """The connections of one Clerk.
 

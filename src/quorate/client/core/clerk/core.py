@@ -19,8 +19,6 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Any
 
-from mypy_extensions import mypyc_attr
-
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.clerk.connections import ServerConnections, Unanswered
 from quorate.client.core.clerk.deadlines import Deadlines
@@ -61,7 +59,6 @@ _NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earl
 _MOVED = "the cluster that the transaction has read from was replaced by a restored one"
 
 
-@mypyc_attr(serializable=True)  # for `copy.deepcopy` of an `AsyncClerk`
 class ClerkCore:
     """One Clerk: finds the leader, keeps a session, and sends each call until it is answered.
 

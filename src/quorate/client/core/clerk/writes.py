@@ -13,8 +13,6 @@ lost connection.
 
 from collections import OrderedDict
 
-from mypy_extensions import mypyc_attr
-
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.clerk.requests import (
     ClerkSession,
@@ -44,7 +42,6 @@ FailedWrites = list[tuple[WriteCall, ClerkError]]
 """Writes that have just ended, each with the error for its caller."""
 
 
-@mypyc_attr(serializable=True)  # for `copy.deepcopy` of an `AsyncClerk`
 class Writes:
     """The writes in progress, sent or not.
 
