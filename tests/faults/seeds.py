@@ -61,6 +61,8 @@ SEEDS = {
     "queues/element_lost_with_closed_connection": 2,
     "queues/reads_are_not_tracked": 2,
     "queues/waiter_misses_a_push": 2,
+    "queues/subscription_outlasts_a_snapshot": 2,
+    "users/login_without_read_index": 34,
     "simulation/ordered_session_ignores_gaps": 10,
     "simulation/acknowledged_writes_repeated": 4,
     "simulation/timed_out_write_not_executed": 9,
