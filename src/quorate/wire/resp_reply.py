@@ -32,12 +32,13 @@ _NULL: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY: Final = {2: b"*-1\r\n", 3: b"_\r\n"}
 _TRUE: Final = {2: b":1\r\n", 3: b"#t\r\n"}
 _FALSE: Final = {2: b":0\r\n", 3: b"#f\r\n"}
+_DECIMAL = b"%d"  # with a literal format or `str`, mypyc never frees a number of 63 bits
 _SMALL_NUMBERS: Final = [b"%d" % number for number in range(1025)]
 
 
 def _digits(number: int) -> bytes:
-    """Returns a number in decimal. Compiled, `%d` takes several times as long."""
-    return _SMALL_NUMBERS[number] if 0 <= number < len(_SMALL_NUMBERS) else str(number).encode()
+    """Returns a number in decimal; a small one without formatting it."""
+    return _SMALL_NUMBERS[number] if 0 <= number < len(_SMALL_NUMBERS) else _DECIMAL % number
 
 
 def _one_line(text: str) -> str:
