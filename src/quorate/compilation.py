@@ -67,7 +67,9 @@ def advice_on_speed() -> list[str]:
     """Returns a line for each way in which this installation is slower than it could be."""
     lines = []
     if not IS_COMPILED:
-        lines.append(f"the core is interpreted, which costs a quarter of its speed: {_REASON}")
+        lines.append(
+            f"the core is interpreted, which costs a third of its speed or more: {_REASON}"
+        )
     if not _is_python_optimised():
         lines.append(
             "this Python was built without --enable-optimizations, which costs 5 to 20 % of the "
