@@ -119,8 +119,8 @@ docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/
 
 clean:  ## forget .venv and everything else that was generated
 	rm -rf $(VENV) build dist site .coverage .hypothesis .import_linter_cache
-	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info $(COMPILED)
-	find src -name '*.so' -delete
+	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info
+	find src \( -name '*.so' -o -name compiled.json \) -delete
 	find src tests benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # .venv runs the checkout itself. It gets the tools for tests only when a target needs them.
@@ -136,7 +136,7 @@ $(INSTALLED): $(RUNNABLE)
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(RUNNABLE) setup.py $(shell find src/quorate -name '*.py')
+$(COMPILED): $(RUNNABLE) setup.py $(shell find src/quorate -name '*.py' -o -name '*.[ch]')
 	@$(PIP_INSTALL) mypy setuptools
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete

@@ -1,6 +1,6 @@
-"""Compiles the core with mypyc if `QUORATE_COMPILE` is 1. pyproject.toml has everything else.
+"""Compiles the core with mypyc, and the C of scripts, if `QUORATE_COMPILE` is 1.
 
-CONTRIBUTING.md has the rules for compiled modules.
+pyproject.toml has everything else. CONTRIBUTING.md has the rules for compiled modules and for C.
 """
 
 import ast
@@ -11,7 +11,7 @@ import os
 import sys
 import tomllib
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -19,7 +19,12 @@ from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
 PACKAGE = Path("src/quorate")
+NATIVE = PACKAGE / "kv/lua/native"
 MAX_COMPILERS = 8
+C_OPTIONS = (
+    "-fvisibility=hidden",  # functions that are not exported are called without a look-up
+    "-ffp-contract=off",  # a fused `a * b + c` is rounded once, so processors would differ
+)
 MYPY_OPTIONS = (
     "--follow-imports=silent",  # other modules, and other versions of libraries, stop no build
     "--no-warn-unused-ignores",
@@ -74,11 +79,24 @@ def extensions(sources: list[Path]) -> list[Extension]:
         sys.exit("the compiled code would differ from its source: change the lines named above")
     for module in modules:
         module.include_dirs.append("build/mypyc/quorate")  # mypyc omits it for a dotted group name
-        # Functions that are not exported are called without a look-up.
-        module.extra_compile_args = [*module.extra_compile_args, "-fvisibility=hidden"]
-        # A fused `a * b + c` is rounded once, so nodes on different processors would differ.
-        module.extra_compile_args.append("-ffp-contract=off")
+        module.extra_compile_args = [*module.extra_compile_args, *C_OPTIONS]
     return modules
+
+
+def native_extension() -> Extension:
+    return Extension(
+        "quorate.kv.lua.native.extension",
+        sources=sorted(map(str, NATIVE.glob("*.c"))),
+        depends=sorted(map(str, NATIVE.glob("*.h"))),
+        extra_compile_args=["-std=c11", "-O2", "-Wall", "-Wextra", *C_OPTIONS],
+    )
+
+
+def checksums(folder: Path, sources: Iterable[Path]) -> str:
+    """Returns the `compiled.json` of a folder, for `quorate.compilation`."""
+    return json.dumps(
+        {str(each.relative_to(folder)): zlib.crc32(each.read_bytes()) for each in sources}
+    )
 
 
 class ParallelBuild(build_ext):
@@ -97,9 +115,14 @@ class ParallelBuild(build_ext):
 
 if os.environ.get("QUORATE_COMPILE") == "1" and {"build_ext", "bdist_wheel"} & set(sys.argv):
     sources = compiled_sources()
-    checksums = {str(each.relative_to(PACKAGE)): zlib.crc32(each.read_bytes()) for each in sources}
-    setup(ext_modules=extensions(sources), cmdclass={"build_ext": ParallelBuild})
+    records = {
+        PACKAGE: checksums(PACKAGE, sources),
+        NATIVE: checksums(NATIVE, NATIVE.glob("*.[ch]")),
+    }
+    modules = [native_extension(), *extensions(sources)]
+    setup(ext_modules=modules, cmdclass={"build_ext": ParallelBuild})
     if "--inplace" in sys.argv:
-        (PACKAGE / "compiled.json").write_text(json.dumps(checksums))  # for `quorate.compilation`
+        for folder, record in records.items():
+            (folder / "compiled.json").write_text(record)
 else:
     setup()

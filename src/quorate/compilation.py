@@ -17,17 +17,17 @@ COMPILE_VARIABLE = "QUORATE_COMPILE"
 _PACKAGE = Path(__file__).parent
 
 
-def _is_outdated() -> bool:
-    """Whether a module was changed after it was compiled in a checkout."""
-    record = _PACKAGE / "compiled.json"  # written by setup.py; a wheel has none
+def _is_outdated(folder: Path) -> bool:
+    """Whether a source was changed after it was compiled in a checkout."""
+    record = folder / "compiled.json"  # written by setup.py; a wheel has none
     if not record.exists():
         return False
     try:
         return any(
-            zlib.crc32((_PACKAGE / name).read_bytes()) != checksum
+            zlib.crc32((folder / name).read_bytes()) != checksum
             for name, checksum in json.loads(record.read_bytes()).items()
         )
-    except (FileNotFoundError, ValueError):  # a module is gone, or the build did not finish
+    except (FileNotFoundError, ValueError):  # a source is gone, or the build did not finish
         return True
 
 
@@ -38,21 +38,22 @@ def _source_finder(folder: str) -> FileFinder:
     return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
 
-def _reason_to_interpret() -> str:
-    """Chooses the source if there is a reason; returns it with what to do, else nothing."""
-    if not (_PACKAGE / f"core__mypyc{EXTENSION_SUFFIXES[0]}").exists():
+def reason_not_to_load(binary: Path) -> str:
+    """Returns why a library that setup.py builds must not run, and what to do; else nothing."""
+    if not binary.exists():
         return "run `make compile` in a checkout, or install Quorate where there is a C compiler"
     if os.environ.get(COMPILE_VARIABLE) == "0":
-        reason = f"{COMPILE_VARIABLE} is 0"
-    elif _is_outdated():
-        reason = "its source has changed, so run `make compile` again"
-    else:
-        return ""
+        return f"{COMPILE_VARIABLE} is 0"
+    if _is_outdated(binary.parent):
+        return "its source has changed, so run `make compile` again"
+    return ""
+
+
+_CORE = _PACKAGE / f"core__mypyc{EXTENSION_SUFFIXES[0]}"
+_REASON = reason_not_to_load(_CORE)
+if _REASON and _CORE.exists():
     sys.path_hooks.insert(0, _source_finder)
-    return reason
 
-
-_REASON = _reason_to_interpret()
 IS_COMPILED = not _REASON
 BUILD = "compiled" if IS_COMPILED else "interpreted"
 

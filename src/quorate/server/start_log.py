@@ -4,6 +4,7 @@ import logging
 
 from quorate.codec import crc32c
 from quorate.compilation import advice_on_speed
+from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachable_reason
 from quorate.node.memory_plan import MemoryPlan
 from quorate.protocol.status import NodeInfo, NodeStatus
@@ -70,3 +71,5 @@ def log_start(config: ServerConfig, info: NodeInfo) -> None:
         )
     for line in advice_on_speed():
         log.info(line)
+    if REASON_FOR_NO_NATIVE:
+        log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)

@@ -21,6 +21,7 @@ from quorate.kv.lua.conversion import (
     read_result,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
+from quorate.kv.lua.native.loading import open_native
 from quorate.kv.lua.similar_strings import MAX_SAMPLED_BYTES, SimilarStrings
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
@@ -81,7 +82,7 @@ def _no_attribute(*_: object) -> NoReturn:
 class Runtime:
     """Runs one script at a time."""
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: Rules, *, uses_native: bool) -> None:
         self._lua = LuaRuntime(
             encoding=None,
             register_eval=False,
@@ -110,6 +111,7 @@ class Runtime:
                 b"MAX_REPETITIONS": rules.max_repetitions,
             }
         )
+        sandbox[b"native"] = open_native(self._lua, sandbox) if uses_native else self._table()
         for folder, names in (
             ("limits", rules.first_files),
             ("core", _CORE),

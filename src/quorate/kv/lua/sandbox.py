@@ -5,6 +5,7 @@ from typing import Any
 
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import Host, Registered, Rules
+from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.runtime import Runtime
 from quorate.protocol.replies import ErrorReply, Reply
 
@@ -14,17 +15,21 @@ class Sandbox:
 
     The methods raise `CommandError` for a source that does not compile, and `LimitError` at a
     limit. An error of the running script is its reply. Exceptions of the host pass through.
+
+    Args:
+        uses_native: whether the twins in C run (`native/`). It changes only the speed.
     """
 
-    def __init__(self, rules: Rules) -> None:
+    def __init__(self, rules: Rules, *, uses_native: bool = HAS_NATIVE) -> None:
         self._rules = rules
+        self._uses_native = uses_native
         self._made: Runtime | None = None
 
     @property
     def _runtime(self) -> Runtime:
         """Made on first use, so that a cluster without scripts has no state of Lua."""
         if self._made is None:
-            self._made = Runtime(self._rules)
+            self._made = Runtime(self._rules, uses_native=self._uses_native)
         return self._made
 
     def check(self, source: bytes, *, is_library: bool = False) -> int:

@@ -1,0 +1,38 @@
+"""Decides whether this folder's C runs, and opens it in a state of Lua."""
+
+import os
+from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
+from typing import Any
+
+import lupa.lua51
+
+from quorate.compilation import reason_not_to_load
+
+_BINARY = Path(__file__).with_name(f"extension{EXTENSION_SUFFIXES[0]}")
+_FIND = b"return assert(package.loadlib(..., 'open_native'))"
+
+
+def open_native(lua: Any, sandbox: object) -> object:  # noqa: ANN401  # lupa has no types
+    """Returns a table of the C functions. Requires `HAS_NATIVE`."""
+    return lua.execute(_FIND, os.fsencode(_BINARY))(sandbox)
+
+
+def _bind() -> str:
+    """Connects the C to lupa's Lua. Returns the reason if it cannot run, else nothing."""
+    if reason := reason_not_to_load(_BINARY):
+        return reason
+    # `import` finds no binaries in this package while the core runs from its source.
+    spec = spec_from_file_location(f"{__package__}.extension", _BINARY)
+    assert spec is not None
+    try:
+        module_from_spec(spec).bind(os.fsencode(lupa.lua51.__file__))
+        lupa.lua51.LuaRuntime().execute(_FIND, os.fsencode(_BINARY))
+    except (ImportError, lupa.lua51.LuaError) as error:
+        return f"it does not work with this build of lupa: {str(error).splitlines()[0]}"
+    return ""
+
+
+REASON_FOR_NO_NATIVE = _bind()
+HAS_NATIVE = not REASON_FOR_NO_NATIVE
