@@ -6,7 +6,9 @@ from hypothesis import strategies as st
 from tests.wire.helpers import cut, one_by_one
 
 from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_arrays import split_requests
 from quorate.wire.resp_limits import RequestLimits
+from quorate.wire.resp_lines import split_lines
 from quorate.wire.resp_parser import RequestParser, split_inline
 
 Requests = list[list[bytes]]
@@ -321,6 +323,20 @@ def test_any_bytes_agree_with_twin(data, where):
     expected = plain_parse(data)
     assert parse([data]) == expected
     assert parse(cut(data, where)) == expected
+
+
+@given(streams, st.integers(0, 4000), st.integers(0, 20))
+def test_lines_give_leading_requests_of_the_byte_loop(data, length, max_arguments):
+    data, by_lines, by_bytes = data[:length], [], []
+    end = split_lines(data, by_lines, max_arguments)
+    assert split_requests(data[:end], 0, by_bytes, max_arguments, length, length) == end
+    assert by_lines == by_bytes
+
+
+def test_lines_are_split_up_to_a_line_break_in_an_argument():
+    plain, requests = command(b"SET", b"\n\r", b"") * 2, []
+    assert split_lines(plain + command(b"a\r\nb") + PING, requests, 3) == len(plain)
+    assert requests == [[b"SET", b"\n\r", b""]] * 2
 
 
 @given(streams)

@@ -1,4 +1,4 @@
-"""Cuts whole requests and whole arguments out of a client's bytes. Every request passes here.
+"""Cuts whole requests and whole arguments out of a client's bytes.
 
 These loops keep no state and report no error. They stop before whatever is incomplete, malformed or
 beyond a limit, and leave that to `resp_arriving`. They also stop at a number that exceeds the

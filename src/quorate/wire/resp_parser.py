@@ -1,8 +1,9 @@
 """A client's bytes as requests: arrays of bulk strings, with inline commands among them.
 
 `resp_arrays` splits the arrays that arrive whole and within the limits, and `resp_arriving` reads
-any other. Inline commands are split here, by the rules of Redis (`sdssplitargs`). This module knows
-no command's name, and no limit of a key or a value.
+any other. If the core is interpreted, `resp_lines` goes first. Inline commands are split here, by
+the rules of Redis (`sdssplitargs`). This module knows no command's name, and no limit of a key or a
+value.
 
 A line of HTTP ends the connection. Any web page can make a browser send a request to a port of the
 browser's own machine, loopback included, and the lines of its body would be inline commands. So a
@@ -12,6 +13,7 @@ header `Host:`, which follows every other method.
 
 import re
 import sys
+from types import FunctionType
 from typing import Final
 
 from mypy_extensions import i64
@@ -20,8 +22,10 @@ from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_arrays import STAR, split_requests
 from quorate.wire.resp_arriving import INVALID_COUNT, ArrivingRequest
 from quorate.wire.resp_limits import LargeRequestLimits, RefusedRequest, RequestLimits
+from quorate.wire.resp_lines import LONGEST_BYTES, split_lines
 from quorate.wire.resp_patterns import read_number
 
+_IS_INTERPRETED: Final = isinstance(split_requests, FunctionType)
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _REFUSING: Final = LargeRequestLimits(max_arguments=0)
 
@@ -55,6 +59,11 @@ class RequestParser:
         self._max_arguments: i64 = min(limits.max_arguments, sys.maxsize)
         self._max_bulk_bytes: i64 = min(limits.max_bulk_bytes, sys.maxsize)
         self._max_request_bytes: i64 = min(limits.max_request_bytes, sys.maxsize)
+        self._max_split_bytes = (
+            min(LONGEST_BYTES, limits.max_bulk_bytes, limits.max_request_bytes)
+            if _IS_INTERPRETED
+            else 0
+        )
         self._arriving: ArrivingRequest | None = None
         self._incomplete_line = b""  # the beginning of a header or of an inline command
         self._has_failed = False
@@ -116,7 +125,7 @@ class RequestParser:
 
     def _parse(self, data: bytes, requests: list[list[bytes]]) -> int:
         """Appends the requests that `data` completes; returns where an incomplete line begins."""
-        position = 0
+        position, split_bytes = 0, self._max_split_bytes
         while True:
             if self._arriving is not None:
                 request = self._arriving
@@ -124,6 +133,12 @@ class RequestParser:
                 if not request.is_complete:
                     return position
                 self._arriving = None
+            if split_bytes:
+                part = data[position : position + split_bytes]
+                position += split_lines(part, requests, self._max_arguments)
+                if position == len(data):
+                    return position
+                split_bytes = 0  # or each of many inline commands would split the rest again
             start: int = split_requests(
                 data,
                 position,
