@@ -1,20 +1,18 @@
-import msgspec
-
-from quorate.testing.lab.environment.costs import VIRTUAL
+from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import LabWorld
 from quorate.testing.lab.kv.harness import KvTest
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.tasks import Tasks
 
-WAIT_US = 10_000
+COSTS = Costs(hop_us=0, request_us=20, command_us=0, turn_us=25, write_us=0, rewrite_us_per_kib=0)
+"""Requests that were sent together arrive over several turns, and one or more in each."""
 
 
-def write(writes_by_client, *, wait_us):
-    """Returns the requests to one follower and the time that the clients' writes take."""
+def batches(clients, writes):
+    """Returns the number of requests to one follower while each client makes its writes."""
     tasks = Tasks(Scheduler())
-    costs = msgspec.structs.replace(VIRTUAL, command_us=0, batch_wait_us=wait_us)
-    world = LabWorld(tasks, seed=1, costs=costs, edition=Edition.Y2018, report=print)
+    world = LabWorld(tasks, seed=1, costs=COSTS, edition=Edition.Y2018, report=print)
     test = KvTest(world, 2)
 
     async def work(client, writes):
@@ -25,16 +23,13 @@ def write(writes_by_client, *, wait_us):
         return sum(test.cluster.received(server, "AppendEntries") for server in test.cluster.all)
 
     async def run():
-        clients = [test.new_client() for _ in writes_by_client]
-        for client in clients:
+        all_clients = [test.new_client() for _ in range(clients)]
+        for client in all_clients:
             await work(client, 1)  # finds the leader
-        before, began_at, workers = requests(), tasks.now, []
-        for client, writes in zip(clients, writes_by_client, strict=True):
-            workers.append(tasks.spawn(work(client, writes)))
-            await tasks.sleep(50)
-        for worker in workers:
+        before = requests()
+        for worker in [tasks.spawn(work(client, writes)) for client in all_clients]:
             await worker
-        return requests() - before, tasks.now - began_at
+        return requests() - before
 
     try:
         return tasks.run(run())
@@ -42,18 +37,5 @@ def write(writes_by_client, *, wait_us):
         tasks.cancel_all()
 
 
-def test_many_clients_share_their_batches():
-    requests, _ = write([30] * 8, wait_us=WAIT_US)
-    without, _ = write([30] * 8, wait_us=0)
-    assert requests < 40
-    assert without > 55
-
-
-def test_few_clients_do_not_wait():
-    assert write([5] * 3, wait_us=WAIT_US) == write([5] * 3, wait_us=0)
-
-
-def test_a_client_waits_once_for_those_that_have_stopped():
-    _, duration_us = write([20, 3, 3, 3, 3, 3], wait_us=WAIT_US)
-    _, without_us = write([20, 3, 3, 3, 3, 3], wait_us=0)
-    assert without_us < duration_us <= without_us + 2 * WAIT_US
+def test_requests_that_keep_arriving_share_a_batch():
+    assert batches(clients=12, writes=20) < 30, "76 if no request waits"

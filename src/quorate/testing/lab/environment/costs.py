@@ -26,7 +26,6 @@ class Costs(msgspec.Struct, frozen=True, kw_only=True):
             write, which makes tests without snapshots ten times as slow as tests with them. They
             write once for each command, reads included, so a leader that writes several commands at
             once pays this charge for each of them.
-        batch_wait_us: the longest wait of requests for those of other clients (`kv.batching`).
     """
 
     hop_us: int
@@ -35,7 +34,6 @@ class Costs(msgspec.Struct, frozen=True, kw_only=True):
     turn_us: int
     write_us: int
     rewrite_us_per_kib: int
-    batch_wait_us: int = 0
 
     def write_us_at(self, raft_state_size: int, *, times: int) -> int:
         """The time of one write by a server that encodes its whole Raft state this many times."""
@@ -46,13 +44,5 @@ VIRTUAL = Costs(
     hop_us=40, request_us=20, command_us=215, turn_us=25, write_us=85, rewrite_us_per_kib=65
 )
 """For virtual time. These values reproduce the course's sample figures approximately."""
-NOTHING = Costs(
-    hop_us=0,
-    request_us=0,
-    command_us=0,
-    turn_us=0,
-    write_us=0,
-    rewrite_us_per_kib=0,
-    batch_wait_us=10_000,
-)
-"""For real time, where the machine itself takes time. Other servers work while requests wait."""
+NOTHING = Costs(hop_us=0, request_us=0, command_us=0, turn_us=0, write_us=0, rewrite_us_per_kib=0)
+"""For real time, where the machine itself takes time."""

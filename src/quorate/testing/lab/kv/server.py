@@ -1,10 +1,10 @@
 """The course's key/value server: a whole production node, driven by remote procedure calls.
 
-Gateway, replica, Raft core and store are those of production, and the driver is the simulator's.
-The lab adds its network, its persister, and the time that each step takes. Servers call each
-other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP command, and the
-reply has the bytes of the node's reply. Each call under way has a connection to the node for
-itself, which later calls use again.
+Gateway, replica, Raft core, store and batching are those of production, and the driver is the
+simulator's. The lab adds its network, its persister, and the time that each step takes. Servers
+call each other's `Raft` service. Clients call `KVServer.Call` with the bytes of one RESP command,
+and the reply has the bytes of the node's reply. Each call under way has a connection to the node
+for itself, which later calls use again.
 """
 
 import random
@@ -22,11 +22,11 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.messages import Forward, PeerMessage
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import NEVER, SessionLimits, SnapshotSettings
+from quorate.server.batcher import Batcher
 from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.lab.kv.batching import RequestCounter
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
 from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import SendChunk
@@ -126,14 +126,13 @@ class KvServer:
         self._tasks = tasks
         self._scheduler = tasks.scheduler
         self._costs = costs
-        self._turn_is_due = False
+        self._needs_turn = False
+        self._is_check_scheduled = False
         self._commands_since_turn = 0
         self._commands_since_write = 0
         self._is_dead = False
         self._idle_sockets: list[_CallSocket] = []
-        # Plain clients choose a server for each request, so no server knows how many will come.
-        self._requests = RequestCounter(0 if settings.raft.forwarding else costs.batch_wait_us)
-        self._end_of_wait = 0
+        self._batcher = Batcher()
         keeps_whole_log = settings.snapshots.max_raft_state == NEVER
         segment_size = WHOLE_LOG_SEGMENT_SIZE if keeps_whole_log else SEGMENT_SIZE
         clock = ServerClock(tasks.scheduler, start=tasks.now)
@@ -172,8 +171,8 @@ class KvServer:
         socket = idle.pop() if idle else _CallSocket(self._driver, idle)
         reply = socket.call(arguments, self._tasks.now)
         self._commands_since_turn += 1
-        self._requests.request_arrived()
-        self._schedule_turn()
+        self._batcher.data_arrived()
+        self._schedule_check()
         return reply
 
     # ------------------------------------------------------------------ when the driver runs
@@ -190,49 +189,47 @@ class KvServer:
         self._schedule_turn()
 
     def _schedule_turn(self) -> None:
-        if not self._turn_is_due:
-            self._turn_is_due = True
+        self._needs_turn = True
+        self._schedule_check()
+
+    def _schedule_check(self) -> None:
+        if not self._is_check_scheduled:
+            self._is_check_scheduled = True
             self._scheduler.after(self._costs.turn_us, self._charge_commands)
 
     def _charge_commands(self) -> None:
         """Delays the turn by the cost of its commands. What arrives meanwhile joins the turn."""
         commands, self._commands_since_turn = self._commands_since_turn, 0
         self._commands_since_write += commands
-        self._scheduler.after(commands * self._costs.command_us, self._turn)
+        self._scheduler.after(commands * self._costs.command_us, self._run_turn_if_due)
 
-    def _turn(self) -> None:
-        """Runs a turn, unless a write is under way."""
-        self._turn_is_due = False
+    def _run_turn_if_due(self) -> None:
+        """Decides as `server.driver` does, but runs no turn while a write is under way."""
+        self._is_check_scheduled = False
         if self._is_dead or self._driver.write is not None:
             return
+        waits = self._batcher.should_wait(self._tasks.now)
+        if not waits or self._needs_turn or self.node.gateway.has_answers:
+            self._needs_turn = False
+            self._run_turn(submits=not waits)
+        if self._batcher.needs_check:
+            self._schedule_check()
+
+    def _run_turn(self, *, submits: bool) -> None:
         driver = self._driver
         while driver.run_urgent():
             if self._use_disk():
                 return
-        submits = self._begin_batch()
+        replies = 0
         while True:
-            driver.run_turn(submits=submits)
+            replies += len(driver.run_turn(submits=submits).replies)
             has_write = driver.write is not None
             # As in `server.driver`, a write that is durable at once needs no turn of its own.
             if self._use_disk() or not (has_write and self.node.replica.has_ready):
                 break
+        self._batcher.replies_sent(replies)
         if driver.advance_alarm():
             self._scheduler.at(driver.alarm, partial(self._wake, driver.alarm))
-
-    def _begin_batch(self) -> bool:
-        """Returns whether this turn submits the requests. If not, it schedules one that does."""
-        requests, now = self._requests, self._tasks.now
-        if not (requests.should_wait(now) and self.node.raft.is_leader):
-            requests.submitted(len(self._driver.sockets) - len(self._idle_sockets), now)
-            return True
-        if self._end_of_wait != requests.until:
-            self._end_of_wait = requests.until
-            self._scheduler.at(requests.until, partial(self._end_wait, requests.until))
-        return False
-
-    def _end_wait(self, until: int) -> None:
-        if until == self._requests.until:
-            self._schedule_turn()
 
     def _use_disk(self) -> bool:
         """Does all jobs, in no time, and begins the write; returns whether that is under way."""
