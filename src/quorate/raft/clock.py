@@ -35,6 +35,7 @@ class ClusterClock:
         self._heard_at = 0
         self._delay_us = 0
         self._delayed_since = 0
+        self._is_confirmed = False
 
     def set(self, time_ms: int, now: int, *, term: int) -> None:
         """Sets cluster time to the value that the leader of `term` has now."""
@@ -42,6 +43,7 @@ class ClusterClock:
         self._first_term = self._last_term = term
         self._at = self._heard_at = now
         self._delay_us = 0
+        self._is_confirmed = True
 
     def heard(self, time_ms: int, now: int, *, term: int) -> None:
         """Handles the cluster time at which the leader of `term` sent a message.
@@ -64,12 +66,16 @@ class ClusterClock:
 
     def read(self, time_ms: int, now: int, *, term: int) -> None:
         """Handles the time in the leader's answer to a read, a lower bound for the current time."""
-        if self._at is None or time_ms > self._extrapolate(now):
+        if not self._is_confirmed or time_ms > self._extrapolate(now):
             self.set(time_ms, now, term=term)
 
-    def forget(self) -> None:
-        """Discards the time, because this process was paused or its clock has jumped."""
-        self._at = None
+    def distrust(self) -> None:
+        """Makes the time unknown until a leader confirms or replaces it.
+
+        Either the clock has jumped, and the time is ahead. Or this process was paused, and the
+        messages that have queued up are old. So the time is kept, but only to recognise those.
+        """
+        self._is_confirmed = False
 
     def time_ms(self, now: int, *, last_log_term: int) -> int:
         """Returns the current cluster time; 0 if it is not known or has paused.
@@ -78,7 +84,7 @@ class ClusterClock:
             now: the current time.
             last_log_term: the last term in the log of the next leader.
         """
-        if self._at is None or now - self._heard_at > MAX_SILENCE_US:
+        if not self._is_confirmed or now - self._heard_at > MAX_SILENCE_US:
             return 0
         counts = self._first_term <= last_log_term <= self._last_term
         return self._extrapolate(now) if counts else 0

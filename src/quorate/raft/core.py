@@ -838,4 +838,4 @@ class Raft(ServerState):
             and self._peers()
         ):
             self._become_follower()
-            self._clock.forget()
+            self._clock.distrust()
