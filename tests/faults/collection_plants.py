@@ -29,7 +29,7 @@ def size_differs_after_restore(patches):
 
     def count_too_much(self, *part):
         restore_part(self, *part)
-        self.size += 1
+        self._grow(1)
 
     patches.setattr(Database, "restore_part", count_too_much)
 

@@ -163,6 +163,7 @@ FORGOTTEN = "found term .* on its disk, where|is down: "
 """A server finds another state than was synced, or cannot start."""
 REUSED = f"{FORGOTTEN}|calls are not answered|this node has numbered"
 """Or it uses the numbers of an earlier start again."""
+NOT_CUT = "has not cut off the torn tail"
 ANY = "."
 
 FOUNDING = {
@@ -225,7 +226,7 @@ SIMULATION = {
     storage_plants.log_not_synced: REUSED,
     storage_plants.directory_not_synced: REUSED,
     storage_plants.segment_name_not_synced: REUSED,
-    storage_plants.torn_tail_not_cut: REUSED,
+    storage_plants.torn_tail_not_cut: NOT_CUT,
     storage_plants.failed_sync_repeated: REUSED,
     storage_plants.recovered_log_not_synced: REUSED,
     storage_plants.new_segment_lacks_vote: REUSED,
@@ -307,7 +308,7 @@ SLICES = {
 BROKEN_DISK = (
     "found term .* on its disk, where|is down: |this node has numbered|calls are not answered|"
     "has not noticed that its log is damaged|have different states|times in|is not on its disk|"
-    "on the disks of|leads term .* without entry|committed another entry|without a gap"
+    f"on the disks of|leads term .* without entry|committed another entry|without a gap|{NOT_CUT}"
 )
 """A server finds something else than was synced, cannot start, or has a history of its own."""
 

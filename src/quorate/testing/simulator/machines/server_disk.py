@@ -4,7 +4,7 @@ import random
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.storage.errors import CorruptionError
-from quorate.storage.frames import scan_frames
+from quorate.storage.frames import TornTail, scan_frames
 from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.store import Store
 from quorate.testing.simulator.errors import InvariantError
@@ -70,7 +70,17 @@ class ServerDisk:
         return sum(self.files.open(name).size for name in self.files.names())
 
     def open_store(self) -> Store:
-        return Store.open(self.files, segment_size=self._settings.segment_size)
+        """Opens the store as a start does.
+
+        Raises:
+            InvariantError: a torn tail is left. Later writes usually cover it, so that it would do
+                harm only in rare runs.
+        """
+        store = Store.open(self.files, segment_size=self._settings.segment_size)
+        last = self.files.open(segment_name(segment_numbers(self.files)[-1]))
+        if isinstance(scan_frames(last.read_all()).tail, TornTail):
+            raise InvariantError(f"node {self._node} has not cut off the torn tail of its log")
+        return store
 
     def record_of(self, data_id: str) -> DurableRecord | None:
         """Returns what a data directory must hold, or must have held when it was lost."""
