@@ -80,7 +80,7 @@ def small(random):
     return str(random.randint(-4, 12))
 
 
-def _document(random, depth=0):
+def document(random, depth=0):
     kind = random.randrange(6 if depth < 3 else 4)
     if kind == 0:
         return random.choice([None, True, False, "x" * random.choice([31, 32, 255, 256])])
@@ -91,7 +91,7 @@ def _document(random, depth=0):
     if kind == 3:
         return "".join(random.choices('ab"\\/\n\0\x1f\x7f]^ é€😀', k=random.randrange(5)))
     size = random.choice([0, 1, 2, 3, 4 if depth else 17])
-    values = [_document(random, depth + 1) for _ in range(size)]
+    values = [document(random, depth + 1) for _ in range(size)]
     keys = [*"abcdefg", "", 'x"y', 1, 2, 3, 11, 0, -1, 1.5]
     return values if kind == 4 else {random.choice(keys): value for value in values}
 
@@ -105,11 +105,11 @@ def _damaged(random, data, replacements):
 def _json(random):
     options = {"indent": random.choice([None, 1]), "ensure_ascii": random.random() < 0.5}
     options["separators"] = random.choice([(",", ":"), (" , ", " : ")])
-    return _damaged(random, json.dumps(_document(random), **options).encode(), b'"\\,:{}[]0e \0')
+    return _damaged(random, json.dumps(document(random), **options).encode(), b'"\\,:{}[]0e \0')
 
 
 def _packed(random):
-    parts = [msgspec.msgpack.encode(_document(random)) for _ in range(random.randint(1, 3))]
+    parts = [msgspec.msgpack.encode(document(random)) for _ in range(random.randint(1, 3))]
     return _damaged(random, b"".join(parts), range(0xC0, 0xE0))
 
 
@@ -145,7 +145,7 @@ _ORDER = one_of("nil", "function(a, b) return #tostring(a) < #tostring(b) end", 
 _VISIT = one_of("function(k, v) if v == 3 then return k end end", "rawequal")
 _LAYOUT = made_of("b|B|h|H|i|I|l|L|T|f|d|x|s|c|c0 |Bc0 |c3 |i3|I7|I12|I0|<|>|>|!|!4| |!3|i33|y", 4)
 _VALUE = one_of(
-    *[lambda random: literal(_document(random))] * 9,
+    *[lambda random: literal(document(random))] * 9,
     one_of("{[20]=1}", "{[10]=1}", "{[true]=1}", "{type}", "{[math.huge]=1}", "{" * 18 + "}" * 18),
 )
 _TOKENS = made_of(

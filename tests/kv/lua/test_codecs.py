@@ -1,4 +1,4 @@
-"""JSON and MessagePack at level 7: Python against Lua, Lua against level 6, and their limits."""
+"""JSON and MessagePack at level 7: C against Lua, Lua against level 6, and their limits."""
 
 import json
 from random import Random
@@ -7,14 +7,11 @@ import msgspec
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from lupa.lua51 import LuaRuntime
 from tests.kv.lua.host import SANDBOX, EchoHost, run, run_at_level_6
 from tests.kv.lua.library_calls import generate, literal
 from tests.kv.lua.test_libraries import RECORDS, SHOW
 from tests.support.slice_timers import run_in_slices
 
-from quorate.kv.lua.codecs import prices
-from quorate.kv.lua.codecs.offers import Offers
 from quorate.kv.lua.host import LEVEL_7, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
@@ -36,13 +33,8 @@ VALUES = st.recursive(
 
 @pytest.fixture(scope="module")
 def only_lua():
-    """A sandbox of level 7 that offers no document to Python."""
-    sandbox = Sandbox(LEVEL_7)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(prices.FOR_LUA, b"MAX_BYTES", -1)
-        patch.setitem(prices.FOR_LUA, b"MAX_DEPTH", 2**31)
-        run("return 1", sandbox=sandbox)
-    return sandbox
+    """The twin of `SANDBOX`, which has the C if that is built."""
+    return Sandbox(LEVEL_7, uses_native=False)
 
 
 def outcome(script, *arguments, sandbox):
@@ -116,6 +108,7 @@ def test_unusual_json(only_lua, document):
 )
 def test_unusual_tables(only_lua, value):
     check(only_lua, f"return cjson.encode({value})")
+    check(only_lua, f"return cmsgpack.pack({value})")
 
 
 @pytest.mark.parametrize(
@@ -166,15 +159,6 @@ def test_long_pieces_are_priced_as_strings_that_may_share_a_hash(only_lua, call,
         return outcome(script, argument, b"y" * (length - 1), sandbox=sandbox)[1]
 
     assert steps(size) == steps(size, only_lua) > steps(size + 3)
-
-
-def test_python_takes_usual_documents():
-    lua = LuaRuntime(encoding=None)
-    offers = Offers(lua, lua.eval("newproxy()"))
-    job = {"id": "a-0b", "delay": 0, "data": '{"path":"é/"}', "limiter": None, "rows": RECORDS[:50]}
-    assert offers.read_msgpack(msgspec.msgpack.encode(job))
-    table = offers.read_json(json.dumps(job).encode())[1]
-    assert json.loads(offers.write_json(table)[1]) == job
 
 
 def test_price_of_a_key_does_not_depend_on_its_cache():

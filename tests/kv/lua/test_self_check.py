@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.support.running import error_of, quorate
 
-from quorate.kv.lua.self_check import PROBES, TESTED_LUPA, TESTED_MSGSPEC, compute_checksums
+from quorate.kv.lua.self_check import PROBES, TESTED_LUPA, compute_checksums
 from quorate.kv.lua.strings import format_unsigned
 
 OTHER_LUA = """
@@ -26,10 +26,9 @@ def test_the_probes_have_their_checksums():
     assert compute_checksums() == {each.subject: each.checksums for each in PROBES}
 
 
-def test_the_advised_versions_are_the_tested_ones():
+def test_the_advised_version_is_the_tested_one():
     constraints = Path(__file__).parents[3] / "constraints.txt"
-    advised = {f"lupa=={TESTED_LUPA}", f"msgspec=={TESTED_MSGSPEC}"}
-    assert advised <= set(constraints.read_text().split())
+    assert f"lupa=={TESTED_LUPA}" in constraints.read_text().split()
 
 
 def test_2_to_the_63_as_arm_hands_it_over():

@@ -13,6 +13,6 @@ The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interfa
 `redis`, and a run) and `limits/` (what each level counts). A file with a name that ends in `6` is
 loaded only at level 6.
 
-JSON and MessagePack are priced by formula from level 7 on (`limits/priced_calls.lua`), and Python
-converts the usual documents (`codecs/`).
+JSON and MessagePack are priced by formula from level 7 on (`limits/priced_calls.lua`), and optional
+C converts the usual documents (`native/`).
 """

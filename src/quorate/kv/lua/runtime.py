@@ -10,8 +10,7 @@ from lupa.lua51 import LuaRuntime
 from quorate.kv.errors import CommandError
 from quorate.kv.lua import compiler, elementary, strings
 from quorate.kv.lua.bridge import SPARE_BYTES, Bridge, check_memory, too_much_memory
-from quorate.kv.lua.codecs import prices
-from quorate.kv.lua.codecs.offers import Offers
+from quorate.kv.lua.codec_prices import CODEC_PRICES
 from quorate.kv.lua.conversion import (
     BYTES_PER_UNIT,
     Tables,
@@ -98,12 +97,11 @@ class Runtime:
         self._strings = SimilarStrings(counts_huge=rules.counts_memory)
         tables = Tables(self._table, rules.units_at_once)
         self._bridge = Bridge(rules, tables, self._strings, self._make_room)
-        null = self._lua.eval("newproxy()")
         sandbox = self._table(
             {
-                b"python": self._table(self._helpers(rules, Offers(self._lua, null))),
-                b"null": null,
-                b"PRICES": self._table(prices.FOR_LUA),
+                b"python": self._table(self._helpers(rules)),
+                b"null": self._lua.eval("newproxy()"),
+                b"PRICES": self._table(CODEC_PRICES),
                 b"globals": self._table(),
                 b"run": self._table(),
                 b"UNITS_PER_STEP": rules.units_per_step,
@@ -127,7 +125,7 @@ class Runtime:
     def _make_room(self, size: int) -> bool:
         return bool(self._make_room_for_reply(size))
 
-    def _helpers(self, rules: Rules, offers: Offers) -> dict[bytes, Callable[..., object]]:
+    def _helpers(self, rules: Rules) -> dict[bytes, Callable[..., object]]:
         return {
             **_HELPERS,
             b"prepare": partial(compiler.prepare, rules),
@@ -144,9 +142,6 @@ class Runtime:
             b"add_huge_string": self._strings.add_huge,
             b"note_string": self._strings.note,
             b"clear_strings": self._strings.clear,
-            b"read_json": offers.read_json,
-            b"write_json": offers.write_json,
-            b"read_msgpack": offers.read_msgpack,
         }
 
     def _load(self, name: str, sandbox: object) -> Any:  # noqa: ANN401  # values of Lua

@@ -1,9 +1,9 @@
 """Checks that this machine's Lua computes what every other node's does.
 
-Results and counted work follow from the build of Lua in lupa, msgspec, the processor and the C
-library. Each script below covers one such dependence, and has a checksum of its reply and its work
-at each level. A released level's checksums never change; after a change to a draft, its test shows
-the new ones.
+Results and counted work follow from the build of Lua in lupa, the processor and the C library, and
+from the compiler if the twins in `native/` run. Each script below covers one such dependence, and
+has a checksum of its reply and its work at each level. A released level's checksums never change;
+after a change to a draft, its test shows the new ones.
 """
 
 import functools
@@ -11,15 +11,15 @@ import hashlib
 from typing import NamedTuple
 
 import lupa.lua51
-import msgspec
 
+from quorate.compilation import COMPILE_VARIABLE
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
+from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import Reply
 
 TESTED_LUPA = "2.8"
-TESTED_MSGSPEC = "0.22.0"
 
 _RULES = (LEVEL_6, LEVEL_7)
 _MAX_BYTES = 1024 * 1024
@@ -170,9 +170,9 @@ def check_lua() -> None:
 
 
 def _differs(reason: str) -> LuaDiffersError:
+    without_native = f", or set {COMPILE_VARIABLE}=0" if HAS_NATIVE else ""
     return LuaDiffersError(
-        f"the Lua of lupa {lupa.__version__} with msgspec {msgspec.__version__} on this machine "
-        f"would give scripts other results than on other nodes: {reason}. Run `pip install "
-        f"lupa=={TESTED_LUPA} msgspec=={TESTED_MSGSPEC}`; if that does not help, use another kind "
-        "of machine, and report this"
+        f"the Lua of lupa {lupa.__version__} on this machine would give scripts other results than "
+        f"on other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`{without_native}; if that "
+        "does not help, use another kind of machine, and report this"
     )

@@ -109,6 +109,8 @@ local function write(value, pieces, at, depth)
 end
 
 local function pack(values, count)
+  local is_done, data = priced.offer(sandbox.native.write_msgpack, values, count)
+  if is_done then return data end
   local pieces, at = {}, 1
   pause_at_piece = PART_ITEMS
   build(ITEM * count)
@@ -225,8 +227,8 @@ local function read_values(data, limit, offset)
     fail("Start offset " .. arguments.int(offset) .. " greater than input length " .. #data .. ".")
   end
   local reads_all, values, count, at = limit == 0 and offset == 0, {}, 0, offset + 1
-  if reads_all and #data <= PRICES.MAX_BYTES then
-    local is_done, value = priced.offer(sandbox.python.read_msgpack, data)
+  if reads_all then
+    local is_done, value = priced.offer(sandbox.native.read_msgpack, data)
     if is_done then return { value, count = 1 } end
   end
   while at <= #data and (reads_all or count < limit) do

@@ -2,7 +2,7 @@
 
 local sandbox = ...
 local charge, null, priced = sandbox.charge, sandbox.null, sandbox.priced
-local read_in_python, PRICES = sandbox.python.read_json, sandbox.PRICES
+local native, PRICES = sandbox.native, sandbox.PRICES
 local build, fail, made = priced.build, priced.fail, sandbox.made
 local byte, char, find, match, sub = string.byte, string.char, string.find, string.match, string.sub
 local floor, huge, tonumber = math.floor, math.huge, tonumber
@@ -221,15 +221,10 @@ end
 READERS[OPEN_OBJECT], READERS[OPEN_ARRAY] = read_object, read_array
 for code in pairs(IS_SPACE) do READERS[code] = read_after_space end
 
-local function suits_python(document, settings)
-  return #document <= PRICES.MAX_BYTES and settings.decode_max_depth >= PRICES.MAX_DEPTH
-    and (not find(document, "\\", 1, true) or priced.is_short_run) -- escapes make pieces
-end
-
 local function decode(document, settings)
   charge(PRICES.JSON_BYTE * #document)
-  if suits_python(document, settings) then
-    local is_done, value = priced.offer(read_in_python, document)
+  if settings.decode_max_depth >= PRICES.MAX_NATIVE_DEPTH then
+    local is_done, value = priced.offer(native.read_json, document)
     if is_done then return value end
   end
   local zero = find(document, "\0", 1, true)

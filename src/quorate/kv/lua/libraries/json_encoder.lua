@@ -13,7 +13,6 @@ local TABLE, ITEM, FIELD = PRICES.TABLE, PRICES.WRITTEN_ITEM, PRICES.WRITTEN_FIE
 local HASHED_BYTES = PRICES.HASHED_BYTES
 local INDEX, INDEXES_AT_ONCE = 6, 2048 -- the part of `ITEM` that finds the size of the array
 local ESCAPE_STEP = 8192 -- bytes that are escaped between two pause points
-local FREE_GAP = sandbox.FREE_GAP
 
 local MAX_DEPTH = 1000 -- whatever the settings say
 local MAX_CACHED_KEYS, MAX_CACHED_KEY_BYTES = 1024, 28
@@ -186,23 +185,11 @@ function WRITERS.table(entries, pieces, at, depth)
   return write_object(entries, pieces, at, depth + 1)
 end
 
--- Python knows no price for empty slots (`traverse`). It copies a string before it sees its length,
--- which only the work so far bounds (`calls.lua`).
-local function suits_python(run)
-  if not priced.is_short_run then return false end -- first, since `removed` may be huge
-  local gap = run.widest
-  for _, count in next, run.removed do
-    gap = gap + count + 1
-    if gap > FREE_GAP then break end
-  end
-  return gap <= FREE_GAP and precision == 14 and max_depth >= PRICES.MAX_DEPTH
-end
-
 local function encode(value, chosen_settings)
   settings, precision = chosen_settings, chosen_settings.encode_number_precision
   max_depth = settings.encode_max_depth < MAX_DEPTH and settings.encode_max_depth or MAX_DEPTH
-  if type(value) == "table" and suits_python(sandbox.run) then
-    local is_done, text = priced.offer(python.write_json, value)
+  if precision == 14 and max_depth >= PRICES.MAX_NATIVE_DEPTH then
+    local is_done, text = priced.offer(sandbox.native.write_json, value)
     if is_done then return text end
   end
   local pieces = {}

@@ -25,6 +25,7 @@ local function join(list, separator, first, last)
   parts[#parts + 1] = concat(list, separator, from, last)
   return #parts == 1 and parts[1] or python.join(parts)
 end
+sandbox.join_in_parts = join
 
 -- Takes only strings.
 function table.concat(list, separator, first, last)

@@ -27,7 +27,7 @@ end)
 resume(priced.thread)
 
 -- Runs only at the start of a call and at an instalment. Within a cheaper call the answer must not
--- change, since Python makes the charges of `made` at its end.
+-- change, since the charges of `made` come at the end if C does the work.
 local function note_length_of(run)
   priced.is_short_run = run.gross_units - sandbox.units_left() <= SHORT_RUN_UNITS
 end
@@ -58,7 +58,7 @@ function priced.cut(text, first, last)
 end
 
 -- Takes and returns a new string that is only a piece of a result. Pieces may share a hash too.
--- Python makes none, so they are free in a short run, and a long run leaves such work to Lua.
+-- C makes none, so they are free in a short run, and a long run leaves such work to Lua.
 function priced.piece(text)
   if #text < HASHED_BYTES or priced.is_short_run then return text end
   return (sandbox.made(text))
@@ -75,28 +75,34 @@ function priced.join(pieces, count)
   end
   if size >= HASHED_BYTES then build(LONG_STRING_BYTE * size) end
   if size > SMALL_BYTES then sandbox.make_room(size) end -- Python has a copy
-  local concat = size <= BUFFER_BYTES and concat_at_once or table.concat -- of `long_calls.lua`
+  local concat = size <= BUFFER_BYTES and concat_at_once or sandbox.join_in_parts
   return (sandbox.made(concat(pieces, "", 1, count)))
 end
 
-local function accept(convert, units, result, ...)
-  if not units then
-    sandbox.run[convert] = "declined"
+-- Offers the whole work of a call to a twin in C (`native/codecs.h`), which may be nil. Returns
+-- whether that has done it, and the result. Such work costs less than an instalment, so the charges
+-- have the order that they would have in Lua: first those of `made` and `charge`, then the rest.
+-- Work that a twin declines is not paid for, so that twin gets no further offer in this run.
+--
+-- Lua limits the nesting of calls from C, and each round of a `for ... in` is such a call. The twin
+-- runs deeper than the Lua ever does, so that it cannot succeed where the Lua would meet the limit.
+-- `resume` has a stricter check, so the Lua of a twin must not use it.
+function priced.offer(twin, input, count)
+  local run = sandbox.run
+  if not twin or run[twin] == "declined" then return false end
+  local free_removals = sandbox.FREE_GAP - run.widest
+  local _, _, _, units, result, charges =
+    pcall(pcall, pcall, twin, input, count, priced.is_short_run, run.removed, free_removals)
+  if type(units) ~= "number" then
+    run[twin] = "declined"
     return false
   end
-  local long_strings = { ... }
-  for index = 1, #long_strings do sandbox.made(long_strings[index]) end
+  for index = 1, charges and #charges or 0 do
+    local due = charges[index]
+    if type(due) == "string" then sandbox.made(due) else charge(due) end
+  end
   build(units)
   return true, result
-end
-
--- Offers the whole work of a call to a function of `codecs/offers.py`. Returns whether that has
--- done it, and the result. Such work costs less than an instalment, so the charges have the order
--- that they would have in Lua: first those of `made`, and then the rest. Work that a function
--- declines is not paid for, so that function gets no further offer in this run.
-function priced.offer(convert, input)
-  if sandbox.run[convert] == "declined" then return false end
-  return accept(convert, convert(input))
 end
 
 -- Ends the call with the error of `raise(argument)`, which needs the stack of the script.

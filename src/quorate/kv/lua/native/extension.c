@@ -4,6 +4,7 @@
 #include <dlfcn.h>
 #include <string.h>
 
+#include "codecs.h"
 #include "lua_api.h"
 
 #define DEFINE(result, name, parameters) result(*name) parameters;
@@ -15,6 +16,7 @@ static const char LUA_VERSION[] = "$Lua: Lua 5.1.";
 __attribute__((visibility("default"))) int open_native(lua_State *L) {
     lua_settop(L, 1);
     lua_createtable(L, 0, 0);
+    add_codecs(L);
     return 1;
 }
 

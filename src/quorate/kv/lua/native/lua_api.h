@@ -44,9 +44,11 @@ enum {
     F(void, lua_pushnumber, (lua_State *, double value))                  \
     F(void, lua_pushvalue, (lua_State *, int index))                      \
     F(int, lua_rawequal, (lua_State *, int one, int other))               \
+    F(void, lua_rawget, (lua_State *, int index))                         \
     F(void, lua_rawgeti, (lua_State *, int index, int key))               \
     F(void, lua_rawset, (lua_State *, int index))                         \
     F(void, lua_rawseti, (lua_State *, int index, int key))               \
+    F(void, lua_replace, (lua_State *, int index))                        \
     F(void, lua_setfield, (lua_State *, int index, const char *name))     \
     F(void, lua_settop, (lua_State *, int index))                         \
     F(int, lua_toboolean, (lua_State *, int index))                       \

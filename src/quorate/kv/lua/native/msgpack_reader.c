@@ -1,0 +1,119 @@
+/* The twin of `cmsgpack.unpack`, for data that holds one value with sizes of up to 16 bits. */
+#include <math.h>
+#include <stdint.h>
+
+#include "codecs.h"
+#include "msgpack.h"
+
+static bool read_value(Conversion *c, int depth);
+
+/* Reads `width` bytes, the highest first. */
+static bool read_bits(Conversion *c, int width, uint64_t *bits) {
+    if (c->end - c->at < width) return false;
+    for (*bits = 0; width > 0; width--) *bits = *bits << 8 | *c->at++;
+    return true;
+}
+
+static bool read_integer(Conversion *c, int width, bool is_signed) {
+    uint64_t bits;
+    if (!read_bits(c, width, &bits)) return false;
+    uint64_t sign = is_signed ? UINT64_C(1) << (8 * width - 1) : 0;
+    lua_pushnumber(c->L, (int64_t)((bits ^ sign) - sign));
+    return pay(c, c->prices->WIDE_NUMBER);
+}
+
+static bool read_float(Conversion *c, int width) {
+    uint64_t bits;
+    if (!read_bits(c, width, &bits)) return false;
+    union { uint32_t bits; float value; } narrow = {.bits = bits};
+    union { uint64_t bits; double value; } wide = {.bits = bits};
+    double value = width == sizeof(float) ? narrow.value : wide.value;
+    if (isnan(value)) return false; /* the Lua has one NaN for all */
+    lua_pushnumber(c->L, value);
+    return pay(c, c->prices->WIDE_NUMBER);
+}
+
+static bool read_string(Conversion *c, int size) {
+    if (c->end - c->at < size) return false;
+    c->at += size;
+    return push_new_string(c, c->at - size, size);
+}
+
+/* Tables begin empty and grow, as in the Lua: their sizes decide `#` and the order of `pairs`. */
+static bool read_array(Conversion *c, int count, int depth) {
+    if (!enter_table(c, depth)) return false;
+    lua_createtable(c->L, 0, 0);
+    for (int index = 1; index <= count; index++) {
+        if (!read_value(c, depth + 1)) return false;
+        lua_rawseti(c->L, -2, index);
+    }
+    return true;
+}
+
+static bool read_map(Conversion *c, int count, int depth) {
+    if (!enter_table(c, depth)) return false;
+    lua_createtable(c->L, 0, 0);
+    for (int nils = 0; count > 0; count--) {
+        if (!read_value(c, depth + 1) || !read_value(c, depth + 1)) return false;
+        int key_type = lua_type(c->L, -2);
+        if (key_type == LUA_TNIL || key_type == LUA_TTABLE) return false;
+        if (lua_type(c->L, -1) == LUA_TNIL) {
+            if (++nils > c->prices->FREE_NILS) return false;
+            c->has_nil_field = true;
+        }
+        lua_rawset(c->L, -3);
+    }
+    return true;
+}
+
+/* Reads a value with a tag that holds no number. */
+static bool read_tagged(Conversion *c, int tag, int depth) {
+    if (tag >= UINT_8 && tag < UINT_64) return read_integer(c, 1 << (tag - UINT_8), false);
+    if (tag >= INT_8 && tag <= INT_64) return read_integer(c, 1 << (tag - INT_8), true);
+    uint64_t size;
+    switch (tag) {
+    case NIL:
+        lua_pushnil(c->L);
+        return true;
+    case BOOL_FALSE:
+    case BOOL_TRUE:
+        lua_pushboolean(c->L, tag == BOOL_TRUE);
+        return true;
+    case UINT_64:
+        return read_integer(c, 8, true); /* Redis reads it with a sign */
+    case FLOAT_32:
+        return read_float(c, 4);
+    case FLOAT_64:
+        return read_float(c, 8);
+    case STR_8:
+        return read_bits(c, 1, &size) && read_string(c, size);
+    case STR_16:
+        return read_bits(c, 2, &size) && read_string(c, size);
+    case ARRAY_16:
+        return read_bits(c, 2, &size) && read_array(c, size, depth);
+    case MAP_16:
+        return read_bits(c, 2, &size) && read_map(c, size, depth);
+    default:
+        return false;
+    }
+}
+
+static bool read_value(Conversion *c, int depth) {
+    if (c->at == c->end || !pay(c, c->prices->ITEM)) return false;
+    int tag = *c->at++;
+    if (tag < FIXMAP || tag >= NEGATIVE_FIXINT) {
+        lua_pushnumber(c->L, (int8_t)tag);
+        return true;
+    }
+    if (tag < FIXARRAY) return read_map(c, tag - FIXMAP, depth);
+    if (tag < FIXSTR) return read_array(c, tag - FIXARRAY, depth);
+    if (tag < NIL) return read_string(c, tag - FIXSTR);
+    return read_tagged(c, tag, depth);
+}
+
+bool read_msgpack(Conversion *c) {
+    if (!open_document(c) || !read_value(c, 1) || c->at != c->end) return false;
+    /* A charge may lead to a collection, which forgets the keys that hold nil. In the Lua it would
+     * forget only those before the charge, and later keys would then take other slots. */
+    return !c->has_nil_field || c->charge_count == 0;
+}

@@ -1,0 +1,67 @@
+"""When the C of scripts runs, and that it keeps within its memory."""
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+
+import pytest
+
+from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
+
+ROOT = Path(__file__).parents[3]
+NATIVE = "quorate/kv/lua/native"
+REASON = """
+from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
+from quorate.kv.lua.self_check import check_lua
+
+check_lua()
+print(REASON_FOR_NO_NATIVE)
+"""
+
+
+def python(*arguments, **variables):
+    command, environment = [sys.executable, *arguments], {**os.environ, **variables}
+    return subprocess.check_output(command, env=environment, cwd=ROOT, text=True)
+
+
+@pytest.mark.compiled
+def test_the_c_runs_with_the_compiled_core():
+    assert not REASON_FOR_NO_NATIVE
+
+
+@pytest.mark.compiled
+def test_the_lua_runs_after_a_change_to_the_c(tmp_path):
+    shutil.copytree(ROOT / "src/quorate", tmp_path / "quorate")
+    with (tmp_path / NATIVE / "lua_api.h").open("a") as file:
+        file.write("/* changed */\n")
+    assert "run `make compile` again" in python("-c", REASON, PYTHONPATH=str(tmp_path))
+
+
+@pytest.mark.compiled
+def test_the_lua_runs_if_lupa_exports_another_lua():
+    other = "import lupa.lua51, lupa.lua54; lupa.lua51.__file__ = lupa.lua54.__file__"
+    assert "exports no Lua 5.1" in python("-c", other + REASON)
+
+
+@pytest.mark.soak
+@pytest.mark.processes
+@pytest.mark.skipif(not shutil.which("gcc"), reason="needs gcc")
+def test_sanitizers_find_nothing_in_the_codecs(tmp_path):
+    built = shutil.ignore_patterns("*.so", "compiled.json")
+    shutil.copytree(ROOT / "src/quorate", tmp_path / "quorate", ignore=built)
+    checks = ["-fsanitize=address,undefined,float-cast-overflow", "-fno-sanitize-recover=all"]
+    binary = tmp_path / NATIVE / f"extension{sysconfig.get_config_var('EXT_SUFFIX')}"
+    options = ["-shared", "-fPIC", "-fvisibility=hidden", "-O1", "-Wall", "-Wextra", "-Werror"]
+    sources = [f"-I{sysconfig.get_path('include')}", *binary.parent.glob("*.c")]
+    subprocess.run(["gcc", *options, *checks, *sources, "-o", binary], check=True)
+    variables = {
+        "LD_PRELOAD": subprocess.getoutput("gcc -print-file-name=libasan.so"),
+        "ASAN_OPTIONS": "detect_leaks=0",  # Python frees little when it ends
+        "PYTHONPATH": str(tmp_path),
+        "QUORATE_COMPILE": "1",
+    }
+    python("-m", "tests.kv.lua.codec_twins", "3000", **variables)
+    python("-m", "pytest", "tests/kv/lua/test_native_codecs.py", **variables)
