@@ -1,4 +1,4 @@
-"""A follower that asks for it learns of a commit after 1 ms, unless an entry tells it earlier."""
+"""A follower that asks for it learns of a commit soon, unless an entry tells it earlier."""
 
 import msgspec
 from tests.raft.cluster import Cluster
@@ -66,6 +66,10 @@ def test_follower_that_begins_to_ask_after_the_commit_is_told():
 
 def test_spare_gets_its_entries_once_the_leader_is_idle():
     cluster = with_listener(3, Settings(spare_delay_us=SPARE_DELAY_US))
+    cluster[2].raft.want_commits(is_wanted=True)  # or node 2 would be the spare one
+    commit(cluster)
+    let_pass(cluster, SPARE_DELAY_US)
+    commit(cluster)
     index = commit(cluster)
     assert cluster[3].raft.last_index < index
     let_pass(cluster, COMMIT_NOTICE_US)

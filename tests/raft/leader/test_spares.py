@@ -3,7 +3,7 @@
 import pytest
 from tests.raft.cluster import Cluster
 
-from quorate.raft.leader.spares import PAUSE_US
+from quorate.raft.leader.spares import HEAD_START_US, PAUSE_US
 from quorate.raft.messages import AppendEntries, InstallSnapshot
 from quorate.raft.settings import Settings
 
@@ -117,6 +117,35 @@ def test_a_read_on_a_spare_does_not_wait():
     cluster.read(3, 1)
     cluster.deliver()
     assert cluster[3].raft.commit_index == cluster[3].reads[0].index == cluster[1].raft.last_index
+
+
+def slow_follower_with_clients(kind, *, slower_us):
+    """Returns a cluster whose node 3 has clients, and has answered later than node 2."""
+    cluster = serving()
+    cluster.advance(DELAY_US)
+    if kind == "readers":
+        cluster.read(3, 1)
+        cluster.deliver()
+    else:
+        cluster[3].raft.want_commits(is_wanted=True)
+    cluster.propose(1)
+    cluster.deliver(lambda packet: packet.to != 3)
+    cluster.advance(slower_us)
+    cluster.deliver()
+    return cluster
+
+
+@pytest.mark.parametrize("kind", ["readers", "listeners"])
+def test_a_follower_with_clients_leaves_the_other_one_spare(kind):
+    cluster = slow_follower_with_clients(kind, slower_us=HEAD_START_US - 1)
+    cluster.propose(1)
+    assert receivers(cluster) == {3}
+
+
+def test_a_distant_follower_with_readers_delays_neither_them_nor_commits():
+    cluster = slow_follower_with_clients("readers", slower_us=HEAD_START_US + 1)
+    cluster.propose(1)
+    assert receivers(cluster) == {2, 3}
 
 
 def test_a_spare_takes_over_without_a_delay():

@@ -38,7 +38,7 @@ STANDSTILL_TIMEOUTS: Final = MAX_BACKOFF * MAX_REMEMBERED_CHUNKS
 By then an answer to a snapshot chunk would be ignored anyway.
 """
 
-COMMIT_NOTICE_US: Final = 1_000
+COMMIT_NOTICE_US: Final = 500
 """A follower that wants commits gets the commit index when none has followed for this time.
 
 Until then a new entry may carry it, so a busy leader sends no further message.
@@ -520,12 +520,13 @@ class Leader:
         unreachable; the next heartbeat asks it anyway.
         """
         first_id, configuration = self.reads.first_id, self._configuration
-        lacking = configuration.majority - configuration.is_voter(self._me)
+        voters = configuration.voter_ids
+        lacking = configuration.majority - (self._me in voters)
         unasked: list[tuple[int, NodeId]] = []
         for peer, progress in self.progress.items():
             silent_us = now - progress.last_contact_at
             is_silent = silent_us > 2 * self._heartbeat_interval_us
-            if progress.is_cut_off or is_silent or not configuration.is_voter(peer):
+            if progress.is_cut_off or is_silent or peer not in voters:
                 continue
             if progress.last_sent_id >= first_id:
                 lacking -= 1
@@ -708,8 +709,7 @@ class Leader:
         if peer in self.progress:
             progress = self.progress[peer]
             progress.commit_index_awaited = max(progress.commit_index_awaited, read_index)
-            if peer in self._spares.nodes:
-                self._spares.pause(now)
+            self._spares.note_read(peer, progress, now)
 
     def take_confirmed_reads(self) -> list[Read]:
         """Returns the reads that may be served at `reads.read_index`."""

@@ -53,6 +53,7 @@ class Progress:
         commit_index_sent: the commit index that it will have once everything sent has arrived.
         commit_index_awaited: the commit index that a read or a client of this follower waits for.
         wants_commits: whether its last answer asked to learn of each commit promptly.
+        has_reads_until: until when further reads are expected from it, after its last one.
         needed_index: the index that a snapshot must cover because the follower has lost its own; 0
             if it has not.
         transfer: the snapshot being sent to it, if any.
@@ -78,6 +79,7 @@ class Progress:
         self.commit_index_sent = 0
         self.commit_index_awaited = 0
         self.wants_commits = False
+        self.has_reads_until = 0
         self.needed_index = 0
         self.transfer: SnapshotTransfer | None = None
         self.round_end = 0

@@ -7,6 +7,9 @@ Time is divided into *periods* of `spare_delay_us`. A period begins with an entr
 follows another, and the slowest followers are spare until it ends. Then they get all its entries,
 as if a slow link had delayed them. So safety does not depend on anything here.
 
+A follower with clients that read or wait needs each entry soon anyway. So it should be part of the
+majority, and another follower spare, unless that would slow commits down.
+
 If the first entry of a period is not committed at its end, a disk or a link is slow, and the spare
 followers might have helped. Then no follower is spare for `PAUSE_US`.
 """
@@ -17,7 +20,9 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.leader.progress import Progress
 
 PAUSE_US: Final = 200_000
-"""How long all followers get entries at once after batching has delayed a commit."""
+"""How long followers get entries at once: all after a delayed commit, and one after its read."""
+HEAD_START_US: Final = 500
+"""A follower with clients that read or wait counts as this much quicker than it is."""
 
 
 class Spares:
@@ -48,17 +53,25 @@ class Spares:
             return
         voters: list[tuple[int, NodeId]] = []
         for node, progress in followers.items():
-            if not configuration.is_voter(node):
+            if node not in configuration.voter_ids:
                 continue
             if progress.probing or progress.is_far_behind or progress.next_index < index:
                 return
             unanswered_us = now - progress.timed_at if progress.timed_id else 0
-            voters.append((max(progress.answer_time_us, unanswered_us), node))
+            answer_us = max(progress.answer_time_us, unanswered_us)
+            has_clients = progress.wants_commits or now < progress.has_reads_until
+            voters.append((answer_us - HEAD_START_US if has_clients else answer_us, node))
         voters.sort(reverse=True)
         count = len(configuration.voters) - configuration.majority
-        self.nodes = [node for _, node in voters[:count]]
+        self.nodes = [node for _, node in voters[:count] if now >= followers[node].has_reads_until]
         if self.nodes:
             self.until, self._first_index = now + self._delay_us, index
+
+    def note_read(self, node: NodeId, progress: Progress, now: int) -> None:
+        """Keeps a follower from being spare for a while, because its reads wait for entries."""
+        progress.has_reads_until = now + PAUSE_US
+        if node in self.nodes:
+            self.end_period()
 
     def expire(self, commit_index: int, now: int) -> None:
         """Ends the period if its time is over."""
