@@ -759,23 +759,24 @@ class Raft(ServerState):
             self._role.reads.add(read)
 
     def _serve_reads(self, leader: Leader) -> None:
-        for read in leader.take_confirmed_reads():
-            self._serve_read(leader, read, leader.reads.read_index)
+        self._serve_confirmed_reads(leader)
         if self.has_committed_in_term:
             leader.begin_read_round(self.commit_index, self._now)
-        # A leader without followers is a majority by itself: its round is over at once.
+        if self.configuration.majority == 1:  # the leader alone may confirm the new round
+            self._serve_confirmed_reads(leader)
+
+    def _serve_confirmed_reads(self, leader: Leader) -> None:
         for read in leader.take_confirmed_reads():
             self._serve_read(leader, read, leader.reads.read_index)
 
     def _serve_read(self, leader: Leader, read: Read, read_index: int) -> None:
-        match read:
-            case LocalRead(ticket):
-                self._events.reads.append(ReadyRead(ticket, read_index))
-            case RemoteRead(origin, request_id):
-                time_ms = leader.time_ms(self._now)
-                answer = ReadIndexAnswer(request_id, self.current_term, read_index, time_ms)
-                self._outbox.send(origin, answer)
-                leader.expects_read(origin, read_index, self._now)
+        if isinstance(read, LocalRead):
+            self._events.reads.append(ReadyRead(read.ticket, read_index))
+        else:
+            time_ms = leader.time_ms(self._now)
+            answer = ReadIndexAnswer(read.request_id, self.current_term, read_index, time_ms)
+            self._outbox.send(read.origin, answer)
+            leader.expects_read(read.origin, read_index, self._now)
 
     def _receive_forward(self, sender: NodeId, request: Forward) -> None:
         if isinstance(self._role, Leader):

@@ -345,10 +345,10 @@ class ServerState:
         A server that has lost its data and rejoins under its old id gets the log from the
         beginning, with configurations in which its predecessor is a voter.
         """
-        member = configuration.member(self.me)
-        if member is None or not configuration.is_voter(self.me):
-            return False
-        return self._data_ids is None or member.data_id in self._data_ids
+        for member in configuration.voters:
+            if member.id == self.me:
+                return self._data_ids is None or member.data_id in self._data_ids
+        return False
 
     def _hears_a_leader(self) -> bool:
         """Whether there is a leader, as far as this server can tell (§4.2.3, §9.6)."""

@@ -35,6 +35,11 @@ class IndexedReads(Generic[QueryT]):
             reads.pop(ticket, None)
 
     @property
+    def has_reads(self) -> bool:
+        """Whether any read waits, at whichever stage."""
+        return bool(self._arrived) or self._requested is not None or bool(self._confirmed)
+
+    @property
     def needs_index(self) -> bool:
         """Whether the next read index can be requested, and reads wait for it."""
         return self._requested is None and bool(self._arrived)

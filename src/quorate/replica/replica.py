@@ -106,6 +106,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # being applied
         self._has_caught_up = False
+        self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._next_deadline_ms: int | None = None  # as of the last `take_reports`
@@ -311,7 +312,13 @@ class Replica(Generic[QueryT, ResultT]):
 
     def want_commits(self, *, is_wanted: bool) -> None:
         """Sets whether this node, as a follower, asks to learn of each commit promptly."""
+        self._wants_commits = is_wanted
         self._raft.want_commits(is_wanted=is_wanted)
+
+    @property
+    def awaits_commits(self) -> bool:
+        """Whether reads or listeners on this node wait for entries to be applied."""
+        return self._wants_commits or self._reads.has_reads
 
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this node stays out of elections while its log is empty."""

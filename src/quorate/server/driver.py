@@ -3,7 +3,8 @@
 Everything that arrives in one pass of the event loop is fed to the node first. Then one *turn* of
 the driver drains the node: messages are sent, one write goes to the log, replies are sent. So
 requests that arrive together cost one round of messages, one write and one sync. While clients are
-sending, their requests wait briefly, to form a batch (`server.batcher`).
+sending, their requests wait briefly, to form a batch (`server.batcher`). A follower without clients
+does only the urgent part of most turns (`server.postponer`).
 """
 
 import asyncio
@@ -27,6 +28,7 @@ from quorate.server.disk.backup_worker import BackupWorker
 from quorate.server.ports.clients import Clients
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.relay_client import RelayClient
+from quorate.server.postponer import Postponer
 from quorate.server.process.leadership_log import LeadershipLog
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
@@ -38,6 +40,8 @@ CLIENT_CLOSE_GRACE_S: Final = 0.25
 
 Idle clients may not notice the end of the connection.
 """
+SHORTEST_TIMER_US: Final = 1_000
+"""uvloop rounds a shorter delay to 0, and the node would run turn after turn until it is over."""
 
 
 class Peers(Protocol):
@@ -136,6 +140,7 @@ class Driver:
             node.gateway, on_data=self._client_sent, on_event=self._schedule_turn
         )
         self._batcher = Batcher()
+        self._postponer = Postponer(node.raft)
         self._level = 1
         self._highest_level = node.level.levels.highest
         self._is_log_empty = node.raft.last_index == 0
@@ -212,8 +217,15 @@ class Driver:
         now, needs_turn = monotonic_us(), False
         for message in messages:
             needs_turn |= self._replica.receive(sender, message, now)
-        if needs_turn:
+        if not needs_turn:
+            return
+        if self._is_check_scheduled or not self._postponer.may_postpone(messages, now):
             self._schedule_turn()
+            return
+        try:
+            self._do_urgent_work()
+        except Exception as error:  # noqa: BLE001 - reported
+            self._report_failure(error)
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         """Notes that a connection with another node, in either direction, was made or lost."""
@@ -316,6 +328,7 @@ class Driver:
 
     def _client_sent(self) -> None:
         self._batcher.data_arrived()
+        self._postponer.data_arrived()
         if not self._is_check_scheduled:
             self._schedule_check()
 
@@ -351,15 +364,21 @@ class Driver:
             raise error
         self._on_failure(error)
 
+    def _do_urgent_work(self) -> None:
+        """Does what the leader of this node waits for."""
+        while (ready := self._replica.take_urgent(monotonic_us())) is not None:
+            self._send_messages(ready.messages)
+            self._use_disk(ready)
+
     def _run_turn(self, *, submits: bool) -> None:
         clients = self._clients
         clients.begin_turn()
-        while (urgent := self._replica.take_urgent(monotonic_us())) is not None:
-            self._carry_out(urgent)
+        self._do_urgent_work()
+        began_at = now = monotonic_us()
         replies = 0
         has_more = True
         while has_more:
-            ready = self._node.take_ready(monotonic_us(), submits=submits)
+            ready = self._node.take_ready(now, submits=submits)
             if ready.quarantine is not None and self._save_quarantine is not None:
                 self._save_quarantine(ready.quarantine)
             self._send_messages(ready.replica.messages)
@@ -373,6 +392,7 @@ class Driver:
                 assert self._backups is not None, "a node with clients has a worker for backups"
                 self._backups.do(job, self._backup_job_done)
             has_more = self._use_disk(ready.replica)
+            now = monotonic_us()
         self._batcher.replies_sent(replies)
         if self._batcher.needs_check:
             self._schedule_check()
@@ -388,7 +408,8 @@ class Driver:
         clients.end_turn()
         if self._serving.is_healing_ordered and self._on_healing is not None:
             self._on_healing()
-        self._set_timer()
+        self._postponer.turn_ended(began_at, now, awaits_commits=self._replica.awaits_commits)
+        self._set_timer(now)
         if self._awaited is not None and self._awaited[0]():
             future, self._awaited = self._awaited[1], None
             if not future.done():
@@ -410,10 +431,6 @@ class Driver:
         self._settled = raft.configuration if self._membership.is_committed else None
         if self._membership != known:
             self._peers.members_changed(self._membership)
-
-    def _carry_out(self, ready: ReplicaReady) -> None:
-        self._send_messages(ready.messages)
-        self._use_disk(ready)
 
     def _send_messages(self, messages: list[Envelope]) -> None:
         if not messages:
@@ -453,17 +470,17 @@ class Driver:
 
     # ------------------------------------------------------------------ the clock
 
-    def _set_timer(self) -> None:
-        now = monotonic_us()
+    def _set_timer(self, now: int) -> None:
         due = self._node.deadline(now)
         if due is None:
             return
+        delay_us = max(due - now, SHORTEST_TIMER_US) if due > now else 0
         if self._timer is not None:
-            if self._timer_us <= due:
+            if self._timer_us <= now + delay_us:
                 return  # it fires early, which does no harm, and is set again then
             self._timer.cancel()
-        self._timer_us = due
-        self._timer = self._loop.call_later(max(0, due - now) / 1e6, self._wake)
+        self._timer_us = now + delay_us
+        self._timer = self._loop.call_later(delay_us / 1e6, self._wake)
 
     def _wake(self) -> None:
         self._timer = None
