@@ -337,7 +337,8 @@ class Dispatcher:
 
     def _block(self, waiter: Waiter, now: int) -> None:
         """Begins a call that may wait for an element; a long one when its parsing job ends."""
-        self._trackers.cover_waiter(waiter)
+        if waiter.connection.state.tracker is not None:
+            self._trackers.cover_waiter(waiter)
         job = waiter.connection.state.job
         if job is None:
             self._blocked.begin(waiter, now)

@@ -72,4 +72,6 @@ def _read_header(data: bytes, position: i64, stop: i64) -> tuple[i64, i64]:
         if not 0 <= digit <= 9 or not 0 < number <= stop or position + 1 >= stop:
             return -1, position
         number = 10 * number + digit
-    return number if data[position + 1] == _LF else -1, position + 2
+    if data[position + 1] != _LF:
+        return -1, position
+    return number, position + 2

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from io import BytesIO
 from typing import Final, Literal, TypeAlias, cast
 
+from quorate.protocol import replies as values
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import (
     DoubleText,
@@ -32,13 +33,20 @@ _NULL: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _NULL_ARRAY: Final = {2: b"*-1\r\n", 3: b"_\r\n"}
 _TRUE: Final = {2: b":1\r\n", 3: b"#t\r\n"}
 _FALSE: Final = {2: b":0\r\n", 3: b"#f\r\n"}
-_DECIMAL = b"%d"  # with a literal format or `str`, mypyc never frees a number of 63 bits
-_SMALL_NUMBERS: Final = [b"%d" % number for number in range(1025)]
+_INTEGER = b":%d\r\n"  # with a literal format or `str`, mypyc never frees a number of 63 bits
+_SMALL_NUMBERS: Final = range(1025)
+_SMALL_INTEGERS: Final = [b":%d\r\n" % number for number in _SMALL_NUMBERS]
+_BULK_HEADERS: Final = [b"$%d\r\n" % number for number in _SMALL_NUMBERS]
+_ARRAY_HEADERS: Final = [b"*%d\r\n" % number for number in _SMALL_NUMBERS]
+# Compiled code would search for each of these at every use.
+_OK_VALUE: Final = values.OK
+_SET: Final = Shape.SET
+_PAIRS: Final = Shape.PAIRS
+_PAIRED_MAP: Final = Shape.PAIRED_MAP
 
 
-def _digits(number: int) -> bytes:
-    """Returns a number in decimal; a small one without formatting it."""
-    return _SMALL_NUMBERS[number] if 0 <= number < len(_SMALL_NUMBERS) else _DECIMAL % number
+def _array_header(count: int) -> bytes:
+    return _ARRAY_HEADERS[count] if count < len(_ARRAY_HEADERS) else b"*%d\r\n" % count
 
 
 def _one_line(text: str) -> str:
@@ -51,21 +59,27 @@ def encode_null(version: RespVersion) -> bytes:
     return _NULL[version]
 
 
+def encode_null_array(version: RespVersion) -> bytes:
+    """Encodes null where an array was expected."""
+    return _NULL_ARRAY[version]
+
+
 def encode_integer(number: int) -> bytes:
     """Encodes an integer of at most 64 bits."""
-    return b":%b\r\n" % _digits(number)
+    return _SMALL_INTEGERS[number] if 0 <= number < len(_SMALL_INTEGERS) else _INTEGER % number
 
 
 def encode_bulk(value: bytes) -> bytes:
     """Encodes a string of any bytes."""
-    if len(value) >= _BYTES_PER_PAUSE:  # a format would reserve a quarter more memory
-        return b"".join((b"$%d\r\n" % len(value), value, b"\r\n"))
-    return b"$%b\r\n%b\r\n" % (_digits(len(value)), value)
+    size = len(value)
+    if size < len(_BULK_HEADERS):
+        return _BULK_HEADERS[size] + value + b"\r\n"
+    return b"".join((b"$%d\r\n" % size, value, b"\r\n"))  # copies the value only once
 
 
 def encode_array(replies: Sequence[bytes]) -> bytes:
     """Encodes an array of replies that are encoded already."""
-    return b"*%b\r\n%b" % (_digits(len(replies)), b"".join(replies))
+    return _array_header(len(replies)) + b"".join(replies)
 
 
 def encode_simple_string(text: str) -> bytes:
@@ -99,6 +113,8 @@ def encode_reply(reply: Reply, version: RespVersion) -> bytes:
 
 
 def _encode_other(reply: Reply, version: RespVersion) -> bytes:
+    if reply is _OK_VALUE:
+        return OK
     # Unlike `isinstance` and `match`, a test of `type` is quick also where it fails.
     if type(reply) is SimpleString:
         return encode_simple_string(reply.text)
@@ -109,14 +125,14 @@ def _encode_other(reply: Reply, version: RespVersion) -> bytes:
     if type(reply) is ErrorReply:
         return encode_error(reply.code, reply.text)
     if type(reply) is NullArray:
-        return _NULL_ARRAY[version]
+        return encode_null_array(version)
     if isinstance(reply, Mapping):
         return _encode_shaped(Shape.MAP, [item for pair in reply.items() for item in pair], version)
     return _encode_sequence(cast("Sequence[Reply]", reply), version)
 
 
 def _encode_sequence(replies: Sequence[Reply], version: RespVersion) -> bytes:
-    return _encode_items(b"*%b\r\n" % _digits(len(replies)), replies, version)
+    return _encode_items(_array_header(len(replies)), replies, version)
 
 
 def encode_push(items: Sequence[Reply], version: RespVersion) -> bytes:
@@ -130,13 +146,13 @@ def _encode_double(text: bytes, version: RespVersion) -> bytes:
 
 def _encode_shaped(shape: Shape, replies: Sequence[Reply], version: RespVersion) -> bytes:
     count = len(replies)
-    if version == 2 and shape is not Shape.PAIRED_MAP:
+    if version == 2 and shape is not _PAIRED_MAP:
         return _encode_sequence(replies, version)
-    if shape is Shape.SET:
+    if shape is _SET:
         return _encode_items(b"~%d\r\n" % count, replies, version)
-    if version == 3 and shape is not Shape.PAIRS:
+    if version == 3 and shape is not _PAIRS:
         return _encode_items(b"%%%d\r\n" % (count // 2), replies, version)
-    return _encode_items(b"*%d\r\n" % (count // 2), replies, version, are_pairs=True)
+    return _encode_items(_array_header(count // 2), replies, version, are_pairs=True)
 
 
 def _encode_items(

@@ -210,12 +210,12 @@ DOUBLE_TEXT_CODE: Final = 4
 PARTS_CODE: Final = 8
 """From level 7 on a long array is this extension, a list of encoded parts, so that it can be
 decoded with pause points."""
-_SHAPES = frozenset(Shape)
+_SHAPES = {shape.value: shape for shape in Shape}  # quicker than `Shape(code)`
 
 
 def _unpack(code: int, data: memoryview) -> Reply:
     if code in _SHAPES:
-        return Shaped(Shape(code), _items_decoder.decode(data))
+        return Shaped(_SHAPES[code], _items_decoder.decode(data))
     if code == PARTS_CODE:
         items: list[Reply] = []
         for part in _parts_decoder.decode(data):

@@ -25,6 +25,7 @@ _MAX_COST_KEYS: Final = 256
 _QUICK_READ_BYTES: Final = 4096
 """A longer transaction of reads runs in slices."""
 
+_SHORT_ARRAY_HEADERS: Final = [bytes([0x90 + length]) for length in range(16)]
 _encoder: Final = msgspec.msgpack.Encoder()
 _encode_into: Final = _encoder.encode_into
 
@@ -67,12 +68,13 @@ class EncodedCalls:
         command = TRANSACTED[arguments[0]]
         self.has_write |= command.is_write
         self._may_take_long |= command.may_take_long
-        if len(self._cost_keys) < _MAX_COST_KEYS:
+        if command.may_take_long and len(self._cost_keys) < _MAX_COST_KEYS:
             self._cost_keys.extend(command.cost_keys(arguments))
-        answered = self._answered.setdefault(database, [])
+        if database not in self._answered:
+            self._answered[database] = []
         if self._answered_count < MAX_MEASURED_KEYS:
             for key in answered_keys(command, arguments):
-                answered.append(key)
+                self._answered[database].append(key)
                 self._answered_count += 1
                 self._answered_bytes += 48 + len(key)
 
@@ -123,8 +125,8 @@ def _append_arguments(encoded: bytearray, arguments: list[bytes]) -> None:
 
 def _array_header(length: int) -> bytes:
     """Returns the beginning of an array in MessagePack."""
-    if length < 16:
-        return bytes([0x90 + length])
+    if length < len(_SHORT_ARRAY_HEADERS):
+        return _SHORT_ARRAY_HEADERS[length]
     if length < 2**16:
         return b"\xdc" + length.to_bytes(2, "big")
     return b"\xdd" + length.to_bytes(4, "big")

@@ -33,6 +33,16 @@ def shown_arguments(
     return tuple(shown)
 
 
+def is_shortened(arguments: list[bytes]) -> bool:
+    """Whether the slow log shows only a part of a call."""
+    if len(arguments) > SLOW_LOG_WORDS:
+        return True
+    for word in arguments:  # noqa: SIM110 - a generator is slow in the interpreter
+        if len(word) > SLOW_LOG_WORD_BYTES:
+            return True
+    return False
+
+
 def _first_hidden_in_batch(arguments: list[bytes], count: int) -> int:
     """Returns the position behind the first name of a command that may have a password.
 

@@ -47,7 +47,7 @@ def multi(context: NodeContext) -> Reply:
 )
 def exec_(context: NodeContext) -> CommandResult:
     transactions = context.state.transactions
-    queue, watched = transactions.queue, [*transactions.watched.values()]
+    queue, watched = transactions.queue, list(transactions.watched.values())
     if queue is None:
         raise CommandError("EXEC without MULTI")
     failure = queue.failure

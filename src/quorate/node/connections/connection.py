@@ -19,7 +19,7 @@ from quorate.kv.table.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
 from quorate.node.calls.request_sizes import ANSWER_BYTES
 from quorate.node.calls.requests import Immediate, Push, Read, Request, Write
-from quorate.node.calls.shown_arguments import shown_arguments
+from quorate.node.calls.shown_arguments import is_shortened, shown_arguments
 from quorate.node.connections.input import ConnectionInput
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.running import RequestKind, RunningRequests
@@ -110,7 +110,8 @@ class ReplySlot:
             self.names.append(name)
             if name is self.name or not command.may_take_long:
                 return  # otherwise the slow log should show this call
-        self.arguments = arguments if size <= _MAX_KEPT_BYTES else shown_arguments(arguments)
+        is_large = size > _MAX_KEPT_BYTES and is_shortened(arguments)
+        self.arguments = shown_arguments(arguments) if is_large else arguments
 
     @property
     def is_unconfirmed_read(self) -> bool:

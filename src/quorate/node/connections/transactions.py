@@ -14,7 +14,7 @@ from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import CommandError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.query import Query
-from quorate.kv.table.definition import Definition
+from quorate.kv.table.definition import Command, Definition
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.requests import Read
@@ -31,6 +31,11 @@ ABORTED = "Transaction discarded because of previous errors"
 
 MANY_READ_ARGUMENTS: Final = 1_000
 """A read with more arguments may take long."""
+
+
+def is_local(command: Definition, arguments: list[bytes]) -> bool:
+    """Whether this node executes a call of a transaction alone, because the log cannot."""
+    return not isinstance(command, Command) and arguments[0] not in TRANSACTED
 
 
 class Queue:
@@ -131,7 +136,7 @@ class TransactionState:
         queue = self.queue
         assert queue is not None
         database = queue.database_or(database)
-        if arguments[0] not in TRANSACTED:
+        if is_local(command, arguments):
             queue.local_calls.append((queue.calls.count, database, arguments))
             queue.local_bytes += size
             queue.uses_users = queue.uses_users or Trait.ABOUT_USERS in command.traits

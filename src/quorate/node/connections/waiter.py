@@ -6,8 +6,8 @@ from typing import Final
 from quorate.kv.table.definition import Command
 from quorate.kv.table.demand import Demand, Probe
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.protocol.replies import NULL_ARRAY, Reply
-from quorate.wire.resp_reply import encode_reply
+from quorate.protocol.replies import Reply
+from quorate.wire.resp_reply import encode_null_array, encode_reply
 
 Source = tuple[int, Probe]
 """Where elements are taken: the number of a database, and one of `Demand.sources`."""
@@ -101,7 +101,7 @@ class Waiter:
         self.attempted_at = 0
         self.is_speculating = False
         self.is_ending = False
-        self.last_reply = encode_reply(NULL_ARRAY, connection.state.protocol)
+        self.last_reply = encode_null_array(connection.state.protocol)
         self.is_closing = False
         self.on_finish: Callable[[], None] | None = None
 
@@ -109,9 +109,8 @@ class Waiter:
         """Sets what the waiter executes, while it is in no queue."""
         self.arguments = arguments
         self.demand = demand
-        self.sources: list[Source] = [
-            (self.database, probe) for probe in dict.fromkeys(demand.sources)
-        ]
+        sources: list[Source] = [(self.database, probe) for probe in demand.sources]
+        self.sources = sources if len(sources) == 1 else list(dict.fromkeys(sources))
 
     def drop_read(self) -> None:
         """Keeps the result of the read under way from the client, which goes on waiting."""

@@ -4,8 +4,8 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.kv.table.definition import Definition
 from quorate.kv.table.syntax import parse_integer
-from quorate.kv.transactions import TRANSACTED
 from quorate.node.connections.state import ConnectionState
+from quorate.node.connections.transactions import is_local
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
@@ -23,7 +23,7 @@ def check_queued(
     transactions = state.transactions
     queue = transactions.queue
     assert queue is not None
-    if arguments[0] not in TRANSACTED:
+    if is_local(command, arguments):
         _check_local(parser, command, arguments, len(queue.local_calls))
     elif command.traits and Trait.SELECTS in command.traits:
         # Redis would continue in the previous database, which the next commands are not for.

@@ -41,8 +41,8 @@ READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed 
 _UNDONE = UNDONE.encode()
 _ABORTED = b"-EXECABORT " + _UNDONE
 
-_SMALL_INTEGERS: Final = [encode_integer(number) for number in range(128)]
-"""MessagePack stores each of these as the one byte with its value."""
+_ONE_BYTE_INTEGERS: Final = 128
+"""MessagePack stores each smaller number as the one byte with its value."""
 
 
 def encode_not_leader(leader_address: str | None) -> bytes:
@@ -83,8 +83,8 @@ def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
     """
     if reply == OK_REPLY:
         return OK
-    if len(reply) == 1 and reply[0] < len(_SMALL_INTEGERS):
-        return _SMALL_INTEGERS[reply[0]]
+    if len(reply) == 1 and reply[0] < _ONE_BYTE_INTEGERS:
+        return encode_integer(reply[0])
     try:
         decoded = decode_reply(reply)
     except MalformedError:

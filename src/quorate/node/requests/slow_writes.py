@@ -41,17 +41,17 @@ class SlowWrites:
     def __init__(self) -> None:
         self.running: dict[ReplySlot, tuple[_Lane, int]] = {}
         self.waiting: dict[ReplySlot, _Lane] = {}
-        self._estimates: OrderedDict[int, int] = OrderedDict()  # steps by cost key
+        self._estimates: dict[int, int] = {}  # steps by cost key, the latest run last
         self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
         self._deferred = _Lane()  # admits none
 
     def add_run(self, cost_key: int, steps: int) -> None:
         """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
-        before = self._estimates.get(cost_key, _SLOW_STEPS)
-        self._estimates[cost_key] = max(steps, before - before // _DECAY)
-        self._estimates.move_to_end(cost_key)
-        if len(self._estimates) > MAX_ESTIMATES:
-            self._estimates.popitem(last=False)
+        estimates = self._estimates
+        before = estimates.pop(cost_key, _SLOW_STEPS)
+        estimates[cost_key] = max(steps, before - before // _DECAY)
+        if len(estimates) > MAX_ESTIMATES:
+            del estimates[next(iter(estimates))]
 
     def admit(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> bool:
         """Returns whether a request begins now. If not, `take_admitted` will return it."""
