@@ -3,7 +3,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from quorate.kv.errors import CommandError
-from quorate.kv.table.syntax import Syntax, parse_integer
+from quorate.kv.table.syntax import Syntax, as_keyword, parse_integer
 
 SET = Syntax("SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]")
 
@@ -66,6 +66,7 @@ def test_wrong_number_of_arguments(text, words):
 
 
 @given(st.text("-0159/: ", max_size=21) | st.integers(-(2**64), 2**64).map(str))
+@example("-0")
 @example(str(2**63))
 @example(str(2**63 - 1))
 @example(str(-(2**63)))
@@ -80,3 +81,9 @@ def test_integer_has_64_bits_and_one_spelling(text):
     else:
         with pytest.raises(CommandError, match="not an integer"):
             parse_integer(text.encode())
+
+
+@given(st.binary(max_size=32))
+@example(b"COUNTa")
+def test_keyword_is_in_capitals(argument):
+    assert as_keyword(argument) == argument.upper()

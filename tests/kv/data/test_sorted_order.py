@@ -4,8 +4,10 @@ import random
 from bisect import bisect_left, insort
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from quorate.kv.data.types.sorted_order import SortedEntries
+from quorate.kv.data.types.sorted_order import SortedEntries, count_less
 
 
 @pytest.mark.parametrize(("seed", "size"), [*enumerate([0, 1, 1_025, 2_500, 9_000, 9_000])])
@@ -36,3 +38,8 @@ def test_it_changes_like_its_twin_while_a_copy_does_not(seed, size):
         absent = draw.randbytes(3)
         assert order.rank(absent) == bisect_left(twin, absent)
     assert copy.between(0, size) == first
+
+
+@given(st.lists(st.binary(max_size=1)).map(sorted), st.binary(max_size=1))
+def test_search_finds_what_bisect_finds(ascending, string):
+    assert count_less(ascending, string) == bisect_left(ascending, string)

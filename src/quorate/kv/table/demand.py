@@ -11,9 +11,9 @@ from typing import Final
 
 from quorate.kv.errors import CommandError
 from quorate.protocol.doubles import parse_double
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.integers import MAX_INTEGER, plain_number
 
-_SAFE_DIGITS: Final = 9
+_SAFE_SECONDS: Final = 1_000_000_000
 _LONGEST_TIMEOUT_MS: Final = MAX_INTEGER - 2**41
 """Redis refuses a timeout that overflows when the Unix time is added."""
 
@@ -84,8 +84,9 @@ It may raise the `CommandError` of a wrong call.
 
 def parse_timeout_s(argument: bytes) -> int:
     """Returns a timeout that is given in seconds, in milliseconds."""
-    if len(argument) <= _SAFE_DIGITS and argument.isdigit():  # by far the most frequent
-        return 1000 * int(argument)
+    whole = plain_number(argument)
+    if 0 <= whole < _SAFE_SECONDS:  # by far the most frequent
+        return 1000 * whole
     seconds = parse_double(argument, may_saturate=True)
     if seconds is None:
         raise CommandError("timeout is not a float or out of range")

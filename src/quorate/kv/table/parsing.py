@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
-from quorate.kv.table.syntax import parse_integer
+from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 
 
@@ -46,8 +46,8 @@ def parse_numkeys(argument: bytes) -> int:
 
 def parse_either(argument: bytes, first: bytes, second: bytes) -> bool:
     """Returns whether an argument is the keyword `first`. Refuses it unless it is either one."""
-    keyword = argument.upper()
-    if keyword not in {first, second}:
+    keyword = as_keyword(argument)
+    if keyword not in (first, second):
         raise syntax_error()
     return keyword == first
 

@@ -11,7 +11,9 @@ be missing. `key [key ...]` stands for one or several, `<LEFT | RIGHT>` for eith
 import re
 import sys
 from collections.abc import Iterator
-from typing import cast
+from typing import Final, cast
+
+from mypy_extensions import i64
 
 from quorate.kv.errors import CommandError
 from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
@@ -20,6 +22,19 @@ from quorate.slices import PART_ITEMS, pause_point
 
 Options = dict[str, bytes | int]
 """The options of a call, by their names in capitals; one without a value has the value 1."""
+
+_LONGEST_KEYWORD: Final = 32
+_FIRST_SMALL_LETTER: Final = 97
+
+
+def as_keyword(argument: bytes) -> bytes:
+    """Returns an argument in capitals, unless it is too long to be a keyword."""
+    length: i64 = len(argument)
+    if length <= _LONGEST_KEYWORD:
+        for position in range(length):  # compiled, this is several times faster than `upper`
+            if argument[position] >= _FIRST_SMALL_LETTER:
+                return argument.upper()
+    return argument
 
 
 def parse_integer(argument: bytes) -> int:
@@ -31,6 +46,8 @@ def parse_integer(argument: bytes) -> int:
     number = plain_number(argument)
     if number >= 0:  # by far the most frequent
         return number
+    if argument.startswith(b"-") and (number := plain_number(argument[1:])) > 0:
+        return -number
     if is_integer(argument):
         return int(argument)
     raise CommandError("value is not an integer or out of range")

@@ -27,6 +27,7 @@ from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
+from quorate.kv.table.syntax import as_keyword
 from quorate.protocol.doubles import format_double, parse_double
 from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point
@@ -87,7 +88,7 @@ def _parse_additions(
     """Returns options, scores and members."""
     context.spend_always(len(arguments) // 2 * _CHANGE_STEPS)
     options = first = 0
-    while first < len(arguments) and (option := _OPTIONS.get(arguments[first].upper(), 0)):
+    while first < len(arguments) and (option := _OPTIONS.get(as_keyword(arguments[first]), 0)):
         options |= option
         first += 1
         if first > PART_ITEMS:

@@ -19,7 +19,7 @@ class Bounds:
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         """Returns the first rank in the range and the first after it; equal if it is empty."""
         context.spend(SEARCH_STEPS)
-        return self._ranks(value)
+        return self._ranks(value) if len(value) else (0, 0)
 
     def _ranks(self, value: SortedSet) -> tuple[int, int]:
         raise NotImplementedError

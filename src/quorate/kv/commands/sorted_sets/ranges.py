@@ -17,7 +17,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
+from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
@@ -53,7 +53,7 @@ class _Range:
         while position < len(arguments):
             if position > PART_ITEMS:
                 pause_point()
-            option = arguments[position].upper()
+            option = as_keyword(arguments[position])
             if option == b"WITHSCORES" and not is_stored:
                 self._has_scores = True
             elif option == b"LIMIT" and position + 2 < len(arguments):
@@ -62,7 +62,7 @@ class _Range:
                 position += 2
             elif option == b"REV" and not by and not self._is_reversed:
                 self._is_reversed = True
-            elif option in {_BY_SCORE, _BY_BYTES} and not by and self._by == _BY_RANK:
+            elif option in (_BY_SCORE, _BY_BYTES) and not by and self._by == _BY_RANK:
                 self._by = option
             else:
                 raise syntax_error()

@@ -3,8 +3,9 @@
 It is filled, copied and cut with pause points, and in linear time. `Deadlines` uses it too.
 """
 
-from bisect import bisect_left, insort
 from typing import Final
+
+from mypy_extensions import i64
 
 from quorate.slices import in_parts, pause_point
 
@@ -12,6 +13,19 @@ _CHUNK_ENTRIES: Final = 512
 _LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
 _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
 """Only a chunk that is alone may be shorter."""
+
+
+def count_less(ascending: list[bytes], string: bytes) -> int:
+    """Returns what `bisect_left` does. Compiled, this takes fewer instructions than calling it."""
+    low: i64 = 0
+    high: i64 = len(ascending)
+    while low < high:
+        middle = (low + high) >> 1
+        if ascending[middle] < string:
+            low = middle + 1
+        else:
+            high = middle
+    return low
 
 
 class SortedEntries:
@@ -74,10 +88,10 @@ class SortedEntries:
 
     def rank(self, entry: bytes) -> int:
         """Returns how many entries are less than this one, which need not exist."""
-        number = bisect_left(self._lasts, entry)
+        number = count_less(self._lasts, entry)
         if number == len(self._lasts):
             return self._length
-        rank = bisect_left(self._chunks[number], entry)
+        rank = count_less(self._chunks[number], entry)
         if number:
             sums = self._summed()
             while number:
@@ -107,9 +121,10 @@ class SortedEntries:
 
     def add(self, entry: bytes) -> None:
         """Adds an entry that does not exist."""
-        number = bisect_left(self._lasts, entry)
+        number = count_less(self._lasts, entry)
         if number < len(self._lasts):
-            insort(self._chunks[number], entry)
+            chunk = self._chunks[number]
+            chunk.insert(count_less(chunk, entry), entry)
         elif number:
             number -= 1
             self._chunks[number].append(entry)
@@ -120,9 +135,9 @@ class SortedEntries:
 
     def remove(self, entry: bytes) -> None:
         """Removes an existing entry."""
-        number = bisect_left(self._lasts, entry)
+        number = count_less(self._lasts, entry)
         chunk = self._chunks[number]
-        del chunk[bisect_left(chunk, entry)]
+        chunk.pop(count_less(chunk, entry))
         self._note_change(number, -1)
 
     def remove_range(self, start: int, stop: int) -> None:
