@@ -12,6 +12,7 @@ MAX_ID: Final = b"\xff" * ID_BYTES
 _pack: Final = Struct(">QQ").pack
 _unpack: Final = Struct(">QQ").unpack
 _TEXT = b"%d-%d"  # with a literal format, mypyc never frees a number of 63 bits
+_BYTES: Final = [bytes([value]) for value in range(256)]
 
 
 def make_id(time_ms: int, sequence: int) -> bytes:
@@ -32,7 +33,8 @@ def format_id(entry_id: bytes) -> bytes:
 
 def next_id(entry_id: bytes) -> bytes:
     """Returns the least greater id. `MAX_ID` has none."""
-    return (int.from_bytes(entry_id) + 1).to_bytes(ID_BYTES)
+    head, last = entry_id[:-1], entry_id[-1] + 1
+    return head + _BYTES[last] if last < len(_BYTES) else next_id(head) + _BYTES[0]
 
 
 def previous_id(entry_id: bytes) -> bytes:

@@ -8,6 +8,8 @@ import pytest
 from tests.kv.server import Server
 from tests.kv.test_contents import hash_of
 
+from quorate.protocol.stream_ids import ID_BYTES, next_id
+
 GROUPS, CONSUMERS = (b"g", b"h"), (b"ann", b"bob", b"cy")
 
 
@@ -132,3 +134,8 @@ def test_same_as_its_twin(seed):
         assert hash_of(server) == hash_of(undisturbed)
         assert server.read("MEMORY", "USAGE", "s") == undisturbed.read("MEMORY", "USAGE", "s")
         server = server.restart()
+
+
+def test_next_id_carries_over_any_number_of_bytes():
+    for number in [2**bits - 1 for bits in range(8 * ID_BYTES)]:
+        assert next_id(number.to_bytes(ID_BYTES)) == (number + 1).to_bytes(ID_BYTES)

@@ -1,7 +1,6 @@
 """Ids, names and groups as arguments, with the errors of Redis."""
 
 import re
-from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.data.database import Database
@@ -11,6 +10,7 @@ from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.context import Context
 from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.integers import plain_number
 from quorate.protocol.stream_ids import MAX_ID, MAX_ID_PART, MIN_ID, make_id, next_id, previous_id
 
 ID_STEPS: Final = 5
@@ -28,6 +28,9 @@ def invalid_id() -> CommandError:
 
 
 def _parse_part(text: bytes) -> int:
+    plain = plain_number(text)
+    if plain >= 0:  # by far the most frequent
+        return plain
     if (text.isdigit() or _unusual_number(text)) and (number := int(text)) <= MAX_ID_PART:
         return number
     raise invalid_id()
@@ -41,7 +44,7 @@ def parse_id(argument: bytes, missing_sequence: int = 0) -> bytes:
     return make_id(_parse_part(time_ms), _parse_part(sequence) if dash else missing_sequence)
 
 
-def parse_ids(context: Context, arguments: Sequence[bytes], further_steps: int) -> list[bytes]:
+def parse_ids(context: Context, arguments: tuple[bytes, ...], further_steps: int) -> list[bytes]:
     """Parses ids, and pays this many further steps for each."""
     ids: list[bytes] = []
     for argument in arguments:

@@ -15,26 +15,16 @@ _CONSUMER_BYTES: Final = 2 * SortedRows.member_bytes + 64
 
 
 def price_attempt(context: Context, group: Group, name: bytes) -> int:
-    """Pays for `note_attempt`. Returns about how many bytes that adds to the stream."""
+    """Pays for finding or adding a consumer and for its times. Returns about the added bytes."""
     check_name(name)
     context.spend(_CONSUMER_STEPS)
-    return 0 if group.has_consumer(name) else _CONSUMER_BYTES + 2 * len(name)
+    return 0 if group.consumer_number(name) else _CONSUMER_BYTES + 2 * len(name)
 
 
-def note_attempt(group: Group, name: bytes, now_ms: int, *, is_active: bool) -> tuple[bytes, bool]:
-    """Notes that a consumer has tried to get entries, and with `is_active` that it got some.
-
-    Returns:
-        The consumer's number, and whether it is new.
-    """
-    consumer = group.consumer(name)
-    is_new = consumer is None
-    if consumer is None:
-        consumer = group.add_consumer(name, now_ms)
-    active_ms = now_ms if is_active else consumer.active_ms
-    if consumer.seen_ms != now_ms or consumer.active_ms != active_ms:
-        group.set_times(consumer.number, seen_ms=now_ms, active_ms=active_ms)
-    return consumer.number, is_new
+def find_or_add(group: Group, name: bytes, now_ms: int) -> tuple[bytes, bool]:
+    """Returns the number of a consumer, and whether it is new."""
+    known = group.consumer_number(name)
+    return known or group.add_consumer(name, now_ms).number, not known
 
 
 def report_new(context: Context, key: bytes) -> None:

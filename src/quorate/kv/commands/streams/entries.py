@@ -20,7 +20,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
-from quorate.kv.table.syntax import parse_integer
+from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID, format_id, make_id, next_id, split_id
@@ -33,7 +33,6 @@ DEFAULT_TRIM_LIMIT: Final = 100 * BLOCK_ENTRIES
 _ADD_STEPS: Final = 35
 _DELETE_STEPS: Final = 30
 _DELETED_PER_PAUSE: Final = 128
-_LONGEST_OPTION: Final = 10
 
 
 class _WriteOptions:
@@ -45,13 +44,13 @@ class _WriteOptions:
 
     __slots__ = ("_limit", "end", "may_create", "trimming")
 
-    def __init__(self, arguments: Sequence[bytes], *, is_addition: bool) -> None:
+    def __init__(self, arguments: tuple[bytes, ...], *, is_addition: bool) -> None:
         self.trimming: Trimming | None = None
         self.may_create = True
         self.end = 0
         self._limit = -1
         while self.end < len(arguments):
-            option = arguments[self.end][: _LONGEST_OPTION + 1].upper()
+            option = as_keyword(arguments[self.end])
             has_value = self.end + 1 < len(arguments)
             if has_value and option in (b"MAXLEN", b"MINID"):
                 self._parse_trimming(arguments, is_by_length=option == b"MAXLEN")
@@ -68,7 +67,7 @@ class _WriteOptions:
             else:
                 raise syntax_error()
 
-    def _parse_trimming(self, arguments: Sequence[bytes], *, is_by_length: bool) -> None:
+    def _parse_trimming(self, arguments: tuple[bytes, ...], *, is_by_length: bool) -> None:
         if self.trimming is not None:
             raise CommandError(
                 "syntax error, MAXLEN and MINID options at the same time are not compatible"

@@ -111,7 +111,7 @@ def create(context: Context, key: bytes, name: bytes, argument: bytes, *options:
 )
 def create_consumer(context: Context, key: bytes, name: bytes, consumer: bytes) -> Reply:
     stream, group = _existing_group(context, key, name)
-    if group.has_consumer(consumer):
+    if group.consumer_number(consumer):
         return 0
     context.check_growth(price_attempt(context, group, consumer))
     context.database.prepare_change(key, stream)

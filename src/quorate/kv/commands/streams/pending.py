@@ -17,7 +17,7 @@ from quorate.kv.commands.streams.arguments import (
 )
 from quorate.kv.commands.streams.consumers import (
     ASSIGN_STEPS,
-    note_attempt,
+    find_or_add,
     price_attempt,
     report_new,
 )
@@ -59,7 +59,7 @@ def xack(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
     ids = parse_ids(context, arguments, _ACKNOWLEDGE_STEPS)
     for entry_id in ids:
         context.spend(_LOOKUP_STEPS)
-        if group.pending_entry(entry_id) is not None:
+        if group.is_pending(entry_id):
             context.database.prepare_change(key, stream)
             count = group.acknowledge(ids)
             context.database.update(key, stream)
@@ -194,7 +194,9 @@ class _Claim:
         context, claimed = self._context, [*self._claimed.values()]
         context.check_growth(self._growth + price_attempt(context, group, consumer))
         context.database.prepare_change(key, stream)
-        owner, is_new = note_attempt(group, consumer, context.time_ms, is_active=bool(claimed))
+        now_ms = context.time_ms
+        owner, is_new = find_or_add(group, consumer, now_ms)
+        group.set_times(owner, seen_ms=now_ms, active_ms=now_ms if claimed else None)
         for part in in_parts(claimed):
             for pending in part:
                 pending.owner = owner

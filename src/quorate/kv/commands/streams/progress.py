@@ -4,25 +4,24 @@ Both are unknown where an entry was deleted in between. The rules are those of R
 miscounts a group whose unread entries were trimmed.
 """
 
-from collections.abc import Sequence
-
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MIN_ID
-from quorate.slices import in_parts
+from quorate.slices import PART_ITEMS, pause_point
 
 
-def entries_read_after(stream: Stream, group: Group, ids: Sequence[bytes]) -> int:
+def entries_read_after(stream: Stream, group: Group, ids: list[bytes]) -> int:
     """Returns the `entries_read` of a group that is given these new entries."""
     count, last_id, first_id = group.entries_read, group.last_id, stream.first_id
-    for part in in_parts(ids):
-        for entry_id in part:
-            if count == UNKNOWN_COUNT or last_id < first_id or _has_gap_from(stream, last_id):
-                count = _count_up_to(stream, first_id, entry_id)
-            else:
-                count = min(count + 1, MAX_INTEGER)
-            last_id = entry_id
+    for done, entry_id in enumerate(ids):
+        if done and done % PART_ITEMS == 0:
+            pause_point()
+        if count == UNKNOWN_COUNT or last_id < first_id or _has_gap_from(stream, last_id):
+            count = _count_up_to(stream, first_id, entry_id)
+        else:
+            count = min(count + 1, MAX_INTEGER)
+        last_id = entry_id
     return count
 
 

@@ -15,14 +15,13 @@ from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, UsedKeys
 from quorate.kv.table.parsing import parse_timeout_ms, syntax_error
-from quorate.kv.table.syntax import parse_integer
-from quorate.protocol.integers import MAX_INTEGER
+from quorate.kv.table.syntax import as_keyword, parse_integer
+from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point
 
 NEW_ENTRIES: Final = MAX_ID
 """The id that `>` stands for."""
-_OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 _MOST_OPTION_WORDS: Final = 16
 
 
@@ -60,22 +59,7 @@ class StreamRead:
         self.consumer = b""
         self.needs_ack = True
         self._has_group = False
-        position = 0
-        while True:
-            option = arguments[position].upper() if position < len(arguments) else b""
-            if option == b"STREAMS" and position + 1 < len(arguments):
-                break
-            end = position + _OPTION_LENGTHS.get(option, 0)
-            if not position < end <= len(arguments):
-                raise syntax_error()
-            if option == b"BLOCK" and is_scripted:
-                raise CommandError(
-                    f"{self._name} command is not allowed with BLOCK option from scripts"
-                )
-            self._parse_option(option, arguments[position + 1 : end], date_ms)
-            position = end
-            if position > _MOST_OPTION_WORDS:  # options may repeat
-                pause_point()
+        position = self._parse_options(arguments, date_ms, is_scripted=is_scripted)
         words = len(arguments) - position - 1
         streams = words // 2
         if words % 2:
@@ -92,20 +76,49 @@ class StreamRead:
     def _name(self) -> str:
         return "xreadgroup" if self.is_of_group else "xread"
 
-    def _parse_option(self, option: bytes, values: list[bytes], date_ms: int) -> None:
-        if option == b"COUNT":
-            self.count = max(0, parse_integer(values[0]))
-        elif option == b"BLOCK":
-            self.block_ms = _parse_timeout(values[0], date_ms)
-        elif not self.is_of_group:
+    def _parse_options(self, arguments: list[bytes], date_ms: int, *, is_scripted: bool) -> int:
+        """Returns the position of `STREAMS`."""
+        position = 0
+        while True:
+            option = as_keyword(arguments[position]) if position < len(arguments) else b""
+            following = len(arguments) - position - 1
+            if option == b"STREAMS" and following:
+                return position
+            if option == b"COUNT" and following:
+                self.count = max(0, parse_integer(arguments[position + 1]))
+                position += 2
+            elif option == b"BLOCK" and following:
+                self._parse_block(arguments[position + 1], date_ms, is_scripted=is_scripted)
+                position += 2
+            elif option == b"GROUP" and following > 1:
+                self._require_group(option)
+                self.group, self.consumer = arguments[position + 1], arguments[position + 2]
+                self._has_group = True
+                position += 3
+            elif option == b"NOACK":
+                self._require_group(option)
+                self.needs_ack = False
+                position += 1
+            else:
+                raise syntax_error()
+            if position > _MOST_OPTION_WORDS:  # options may repeat
+                pause_point()
+
+    def _parse_block(self, argument: bytes, date_ms: int, *, is_scripted: bool) -> None:
+        if is_scripted:
+            raise CommandError(
+                f"{self._name} command is not allowed with BLOCK option from scripts"
+            )
+        self.block_ms = timeout_ms = parse_timeout_ms(argument)
+        if not fits_64_bits(date_ms + timeout_ms):
+            raise CommandError("timeout is out of range")
+
+    def _require_group(self, option: bytes) -> None:
+        if not self.is_of_group:
             raise CommandError(
                 f"The {option.decode()} option is only supported by XREADGROUP. "
                 "You called XREAD instead."
             )
-        elif option == b"GROUP":
-            self.group, self.consumer, self._has_group = values[0], values[1], True
-        else:
-            self.needs_ack = False
 
     def source(self, database: Database, position: int) -> tuple[Stream | None, bytes]:
         """Returns the stream of one of the keys, and the id after which it is read.
@@ -135,17 +148,10 @@ class StreamRead:
         return stream, NEW_ENTRIES
 
 
-def _parse_timeout(argument: bytes, date_ms: int) -> int:
-    timeout_ms = parse_timeout_ms(argument)
-    if timeout_ms > MAX_INTEGER - date_ms:
-        raise CommandError("timeout is out of range")
-    return timeout_ms
-
-
 def keys_of_read(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of a call. As in Redis, reading is enough for `XREADGROUP` too."""
     try:
-        keys = StreamRead(arguments[1:], is_of_group=arguments[0].upper() == b"XREADGROUP").keys
+        keys = StreamRead(arguments[1:], is_of_group=as_keyword(arguments[0]) == b"XREADGROUP").keys
     except CommandError:  # Redis checks permissions first, on the keys that it guesses
         words = [word[:8].upper() for word in arguments[:_MOST_OPTION_WORDS]]
         first = words.index(b"STREAMS") + 1 if b"STREAMS" in words else len(arguments)

@@ -6,7 +6,7 @@ from typing import Final
 from quorate.kv.commands.streams.arguments import ID_STEPS
 from quorate.kv.commands.streams.consumers import (
     ASSIGN_STEPS,
-    note_attempt,
+    find_or_add,
     price_attempt,
     report_new,
 )
@@ -29,6 +29,7 @@ from quorate.slices import pause_point
 STREAM_READING = Family("stream", "Reading streams")
 _command = partial(STREAM_READING.command, level=7, is_raw=True, keys=keys_of_read)
 
+_BY_KEY: Final = Shape.PAIRED_MAP
 _KEY_STEPS: Final = ID_STEPS + 3 * ROW_STEPS
 _DELIVERY_STEPS: Final = 12 * ROW_STEPS
 _APPEND_STEPS: Final = 2
@@ -52,7 +53,7 @@ def _sources(context: Context, call: StreamRead) -> list[tuple[Stream | None, by
 
 
 def _by_key(items: list[Reply]) -> Reply:
-    return Shaped(Shape.PAIRED_MAP, items) if items else NULL_ARRAY
+    return Shaped(_BY_KEY, items) if items else NULL_ARRAY
 
 
 @_command(
@@ -154,12 +155,13 @@ class _GroupRead:
     def apply(self, stream: Stream) -> bool:
         """Changes the group. Returns whether the consumer is new."""
         group, ids, now_ms = self._group_in(stream), self.new_ids, self._context.time_ms
-        becomes_pending = self._call.needs_ack and len(ids) > 0
-        owner, is_new = note_attempt(group, self._call.consumer, now_ms, is_active=becomes_pending)
+        owner, is_new = find_or_add(group, self._call.consumer, now_ms)
+        if ids and self._call.needs_ack:
+            group.deliver(ids, entries_read_after(stream, group, ids), owner, now_ms)
+            return is_new
+        group.set_times(owner, seen_ms=now_ms, active_ms=None)
         if self.repeated:
             group.assign(self.repeated)
-        if becomes_pending:
-            group.deliver(ids, entries_read_after(stream, group, ids), owner, now_ms)
         elif ids:
             group.move_to(ids[-1], entries_read_after(stream, group, ids))
         return is_new
@@ -206,11 +208,12 @@ def xreadgroup(context: Context, *arguments: bytes) -> Reply:
     items: list[Reply] = []
     planned = _plan(context, _parse(context, arguments, is_of_group=True), items)
     context.check_growth(sum(delivery.growth for _, _, delivery in planned))
-    for key, stream, delivery in planned:
+    for position, (key, stream, delivery) in enumerate(planned):
+        if position:
+            pause_point()
         context.database.prepare_change(key, stream)
         is_new = delivery.apply(stream)
         context.database.update(key, stream)
         if is_new:
             report_new(context, key)
-        pause_point()
     return _by_key(items)

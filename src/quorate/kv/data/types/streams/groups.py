@@ -17,6 +17,7 @@ from typing import Final
 
 from quorate.kv.data.types.streams.pages import PAGE_RECORDS, Pages
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
+from quorate.kv.parts import string_parts
 from quorate.protocol.stream_ids import ID_BYTES, MIN_ID
 from quorate.slices import in_parts, pause_point
 
@@ -30,7 +31,6 @@ GROUP_PREFIX: Final = b"g"
 NUMBER_BYTES: Final = 8
 _GROUP: Final = Struct(">8s16sqQQQ")
 _CONSUMER: Final = Struct(">qqQ")
-_TIMES: Final = Struct(">qq")
 _TIMES_BYTES: Final = 16
 _CONSUMER_BYTES: Final = 24
 _DELIVERY: Final = Struct(">qQ")
@@ -38,6 +38,13 @@ _OWNER_END: Final = ID_BYTES + NUMBER_BYTES
 _PENDING_BYTES: Final = _OWNER_END + 16
 _FILTER_STEPS: Final = 2 * PAGE_RECORDS
 _IDS_PER_PAUSE: Final = 64
+
+_pack_group: Final = _GROUP.pack
+_unpack_group: Final = _GROUP.unpack
+_pack_delivery: Final = _DELIVERY.pack
+_pack_times: Final = Struct(">qq").pack
+_pack_number: Final = Struct(">q").pack
+_unpack_number: Final = Struct(">q").unpack_from
 
 PENDING_ENTRY_BYTES: Final = 64
 """About the computed memory of a pending entry, in both lists."""
@@ -91,7 +98,7 @@ def _pending_entry(record: bytes) -> PendingEntry:
 
 
 def new_group_row(number: int, last_id: bytes, entries_read: int) -> bytes:
-    return _GROUP.pack(number.to_bytes(NUMBER_BYTES), last_id, entries_read, 0, 0, 0)
+    return _pack_group(number.to_bytes(NUMBER_BYTES), last_id, entries_read, 0, 0, 0)
 
 
 class Group:
@@ -104,6 +111,7 @@ class Group:
     """
 
     __slots__ = (
+        "_key",
         "_last_number",
         "_number",
         "_pending",
@@ -112,13 +120,12 @@ class Group:
         "consumer_count",
         "entries_read",
         "last_id",
-        "name",
         "pending_count",
     )
 
-    def __init__(self, rows: SortedRows, name: bytes, row: bytes) -> None:
-        number, last_id, entries_read, consumers, pending, last_number = _GROUP.unpack(row)
-        self.name = name
+    def __init__(self, rows: SortedRows, key: bytes, row: bytes) -> None:
+        number, last_id, entries_read, consumers, pending, last_number = _unpack_group(row)
+        self._key = key
         self.last_id: bytes = last_id
         self.entries_read: int = entries_read
         self.consumer_count: int = consumers
@@ -126,11 +133,15 @@ class Group:
         self._last_number: int = last_number
         self._number: bytes = number
         self._rows = rows
-        self._prefix = b"h" + self._number
+        self._prefix: bytes = b"h" + self._number
         self._pending = Pages(rows, self._prefix + b"p", _PENDING_BYTES)
 
+    @property
+    def name(self) -> bytes:
+        return self._key[len(GROUP_PREFIX) :]
+
     def _save(self) -> None:
-        row = _GROUP.pack(
+        row = _pack_group(
             self._number,
             self.last_id,
             self.entries_read,
@@ -138,7 +149,7 @@ class Group:
             self.pending_count,
             self._last_number,
         )
-        self._rows.set(GROUP_PREFIX + self.name, row)
+        self._rows.set(self._key, row)
 
     def move_to(self, last_id: bytes, entries_read: int) -> None:
         self.last_id, self.entries_read = last_id, entries_read
@@ -146,7 +157,7 @@ class Group:
 
     def row_keys(self, spend: Callable[[int], None]) -> list[bytes]:
         """Returns the keys of all of its rows, and pays for their removal."""
-        return [GROUP_PREFIX + self.name, *self._keys_with(self._prefix, spend)]
+        return [self._key, *self._keys_with(self._prefix, spend)]
 
     def _keys_with(self, prefix: bytes, spend: Callable[[int], None]) -> list[bytes]:
         keys: list[bytes] = []
@@ -157,11 +168,12 @@ class Group:
 
     # ------------------------------------------------------------------ consumers
 
-    def has_consumer(self, name: bytes) -> bool:
-        return bool(self._rows.get(self._prefix + b"n" + name))
+    def consumer_number(self, name: bytes) -> bytes:
+        """Returns the number of a consumer; an empty string if there is no such consumer."""
+        return self._rows.get(self._prefix + b"n" + name)
 
     def consumer(self, name: bytes) -> Consumer | None:
-        number = self._rows.get(self._prefix + b"n" + name)
+        number = self.consumer_number(name)
         return self.consumer_with(number) if number else None
 
     def consumer_with(self, number: bytes) -> Consumer:
@@ -184,18 +196,21 @@ class Group:
         self._save()
         return Consumer(number, row)
 
-    def set_times(self, number: bytes, *, seen_ms: int, active_ms: int) -> None:
-        """Sets the times of a consumer."""
-        key = self._prefix + b"c" + number
-        self._rows.set(key, _TIMES.pack(seen_ms, active_ms) + self._rows.get(key)[_TIMES_BYTES:])
-
-    def _count_pending(self, number: bytes, added: int) -> None:
+    def set_times(self, number: bytes, *, seen_ms: int, active_ms: int | None) -> None:
+        """Sets the times of a consumer. None leaves its `active_ms` as it is."""
         key = self._prefix + b"c" + number
         row = self._rows.get(key)
-        seen_ms, active_ms, count = _CONSUMER.unpack_from(row)
-        self._rows.set(
-            key, _CONSUMER.pack(seen_ms, active_ms, count + added) + row[_CONSUMER_BYTES:]
-        )
+        times = _pack_number(seen_ms) if active_ms is None else _pack_times(seen_ms, active_ms)
+        if not row.startswith(times):
+            self._rows.set(key, times + row[len(times) :])
+
+    def _count_pending(self, number: bytes, added: int, times: bytes = b"") -> None:
+        """Changes the count of a consumer, and its times if they are given."""
+        key = self._prefix + b"c" + number
+        row = self._rows.get(key)
+        count: int = _unpack_number(row, _TIMES_BYTES)[0]
+        head = (times or row[:_TIMES_BYTES]) + _pack_number(count + added)
+        self._rows.set(key, head + row[_CONSUMER_BYTES:])
         self.pending_count += added
 
     def _ids_of(self, number: bytes) -> Pages:
@@ -229,6 +244,9 @@ class Group:
 
     # ------------------------------------------------------------------ pending entries
 
+    def is_pending(self, entry_id: bytes) -> bool:
+        return len(self._pending.get(entry_id)) > 0
+
     def pending_entry(self, entry_id: bytes) -> PendingEntry | None:
         record = self._pending.get(entry_id)
         return _pending_entry(record) if record else None
@@ -257,7 +275,7 @@ class Group:
 
     def _assign(self, entry: PendingEntry) -> None:
         entry_id, owner = entry.entry_id, entry.owner
-        record = entry_id + owner + _DELIVERY.pack(entry.delivered_ms, entry.deliveries)
+        record = entry_id + owner + _pack_delivery(entry.delivered_ms, entry.deliveries)
         old_owner = self._pending.put(record)[ID_BYTES:_OWNER_END]
         if old_owner != owner:
             if old_owner:
@@ -269,30 +287,33 @@ class Group:
         self._ids_of(owner).pop(entry_id)
         self._count_pending(owner, -1)
 
-    def deliver(self, ids: Sequence[bytes], entries_read: int, owner: bytes, now_ms: int) -> None:
+    def deliver(self, ids: list[bytes], entries_read: int, owner: bytes, now_ms: int) -> None:
         """Moves the group past new entries, and makes them pending as delivered once.
 
-        The ids ascend. It is much faster if they are greater than `last_pending_id`. It may pause.
+        The consumer is seen and active now. The ids ascend. It is much faster if they are greater
+        than `last_pending_id`. It may pause.
         """
         self.last_id, self.entries_read = ids[-1], entries_read
         if ids[0] <= self.last_pending_id():
             for part in in_parts(ids):
                 self.assign([PendingEntry(entry_id, owner, now_ms, 1) for entry_id in part])
+            self.set_times(owner, seen_ms=now_ms, active_ms=now_ms)
             return
-        rest: bytes = owner + _DELIVERY.pack(now_ms, 1)
+        rest: bytes = owner + _pack_delivery(now_ms, 1)
         own_ids = self._ids_of(owner)
-        for part in in_parts(ids):
+        for part in string_parts(ids):
             self._pending.append(rest.join(part) + rest)
             own_ids.append(b"".join(part))
-        self._count_pending(owner, len(ids))
+        self._count_pending(owner, len(ids), _pack_times(now_ms, now_ms))
         self._save()
 
-    def acknowledge(self, ids: Sequence[bytes]) -> int:
+    def acknowledge(self, ids: list[bytes]) -> int:
         """Removes entries from the pending lists. Returns how many were pending. It may pause."""
         before = self.pending_count
-        for part in in_parts(ids, _IDS_PER_PAUSE):
-            for entry_id in part:
-                if record := self._pending.pop(entry_id):
-                    self._release(entry_id, record[ID_BYTES:_OWNER_END])
+        for done, entry_id in enumerate(ids):
+            if done and done % _IDS_PER_PAUSE == 0:
+                pause_point()
+            if record := self._pending.pop(entry_id):
+                self._release(entry_id, record[ID_BYTES:_OWNER_END])
         self._save()
         return before - self.pending_count

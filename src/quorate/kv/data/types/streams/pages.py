@@ -47,7 +47,8 @@ class Pages:
 
     def last(self) -> bytes:
         """Returns the record with the greatest id; an empty string if there is none."""
-        _, page = self._rows.last_before(self._prefix + MAX_ID + b"\0", self._prefix)
+        last_key = self._prefix + MAX_ID
+        page = self._rows.get(last_key) or self._rows.last_before(last_key, self._prefix)[1]
         return page[-self._width :]
 
     def records_from(self, entry_id: bytes) -> Iterator[bytes]:
@@ -99,7 +100,7 @@ class Pages:
             last_id = page[stop - width : stop - width + ID_BYTES]
             self._rows.set(self._prefix + last_id, page[start:stop])
             start = stop
-        self._rows.set(key, page[start:])
+        self._rows.set(key, page[start:] if start else page)
 
     def pop(self, entry_id: bytes) -> bytes:
         """Removes a record and returns it; an empty string if there is none."""

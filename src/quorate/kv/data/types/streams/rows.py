@@ -4,11 +4,12 @@ Keys and values are strings, which never change. So a snapshot or a copy shares 
 only the old value of each changed row, and the garbage collector has nothing to look at.
 """
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Iterator
 from typing import ClassVar, Final
 
 from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
+from quorate.kv.data.types.sorted_order import count_less
 from quorate.slices import pause_point
 
 CHUNK_ROWS: Final = 256
@@ -21,22 +22,39 @@ _NO_ROW: Final = (b"", b"")
 
 
 class _Chunk:
-    """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes."""
+    """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes.
 
-    __slots__ = ("_last_position", "is_shared", "keys", "values")
+    Attributes:
+        keys: in ascending order.
+        values: by key, so that only a row's neighbours need a search.
+    """
 
-    def __init__(self, keys: list[bytes], values: list[bytes]) -> None:
+    __slots__ = ("_last_key", "_last_position", "is_shared", "keys", "values")
+
+    def __init__(self, keys: list[bytes], values: dict[bytes, bytes]) -> None:
         self.keys = keys
         self.values = values
         self.is_shared = False
+        self._last_key = b""
         self._last_position = 0
 
     def position_of(self, key: bytes) -> int:
-        """Returns how many keys are less. A row that is read and then set is searched once."""
-        position = self._last_position
-        if position >= len(self.keys) or self.keys[position] != key:
-            position = self._last_position = bisect_left(self.keys, key)
-        return position
+        """Returns how many keys are less. A command often repeats its last search.
+
+        The result stays true if this very key is then added or removed.
+        """
+        if key != self._last_key:
+            self._last_key, self._last_position = key, count_less(self.keys, key)
+        return self._last_position
+
+    def row_at(self, position: int, prefix: bytes) -> Row:
+        """Returns an existing row, if its key has the prefix."""
+        key = self.keys[position]
+        return (key, self.values[key]) if key.startswith(prefix) else _NO_ROW
+
+    def part(self, start: int, stop: int) -> "_Chunk":
+        keys = self.keys[start:stop]
+        return _Chunk(keys, {key: self.values[key] for key in keys})
 
 
 class SortedRows(Collection):
@@ -46,7 +64,7 @@ class SortedRows(Collection):
 
     def __init__(self) -> None:
         super().__init__()
-        self._chunks = [_Chunk([], [])]  # only a chunk that is alone may be empty
+        self._chunks = [_Chunk([], {})]  # only a chunk that is alone may be empty
         self._bounds: list[bytes] = []  # the least key that each chunk but the first may have
         self._row_count = 0
         self._old_values: dict[bytes, bytes] | None = None  # while it records
@@ -59,11 +77,11 @@ class SortedRows(Collection):
 
     def get(self, key: bytes) -> bytes:
         """Returns the value of a row."""
-        chunk = self._chunks[self._chunk_number(key)]
-        position = chunk.position_of(key)
-        if position < len(chunk.keys) and chunk.keys[position] == key:
-            return chunk.values[position]
-        return b""
+        return self._chunks[self._chunk_number(key)].values.get(key, b"")
+
+    def first(self, prefix: bytes) -> Row:
+        """Returns the first of all rows, if its key has the prefix."""
+        return self._chunks[0].row_at(0, prefix) if self._row_count else _NO_ROW
 
     def first_from(self, key: bytes, prefix: bytes) -> Row:
         """Returns the first row from this key on, if the row's key has the prefix."""
@@ -74,8 +92,7 @@ class SortedRows(Collection):
             if number == len(self._bounds):
                 return _NO_ROW
             chunk, position = self._chunks[number + 1], 0
-        found = chunk.keys[position]
-        return (found, chunk.values[position]) if found.startswith(prefix) else _NO_ROW
+        return chunk.row_at(position, prefix)
 
     def first_after(self, key: bytes, prefix: bytes) -> Row:
         """Returns the first row after this key, if the row's key has the prefix."""
@@ -90,8 +107,7 @@ class SortedRows(Collection):
             if not number:
                 return _NO_ROW
             chunk = self._chunks[number - 1]
-        found = chunk.keys[position]
-        return (found, chunk.values[position]) if found.startswith(prefix) else _NO_ROW
+        return chunk.row_at(position, prefix)
 
     def rows_with(self, prefix: bytes) -> Iterator[Row]:
         """Yields the rows whose keys have a prefix. Rows may change meanwhile."""
@@ -109,37 +125,36 @@ class SortedRows(Collection):
         if chunk.is_shared:
             chunk = _Chunk(chunk.keys.copy(), chunk.values.copy())
             self._chunks[number] = chunk
-        position = chunk.position_of(key)
-        exists = position < len(chunk.keys) and chunk.keys[position] == key
-        old = chunk.values[position] if exists else b""
-        if exists and value:
-            chunk.values[position] = value
-        elif exists:
-            self._remove(number, position)
+        old = chunk.values.get(key, b"")
+        if old and value:
+            chunk.values[key] = value
+        elif old:
+            self._remove(number, key)
         elif value:
-            self._insert(number, position, key, value)
+            self._insert(number, key, value)
         self.content_bytes += len(value) - len(old)
         old_values = self._old_values
         if old_values is not None:
             self._record(old_values, key, old, value)
 
-    def _insert(self, number: int, position: int, key: bytes, value: bytes) -> None:
-        keys, values = self._chunks[number].keys, self._chunks[number].values
-        keys.insert(position, key)
-        values.insert(position, value)
+    def _insert(self, number: int, key: bytes, value: bytes) -> None:
+        chunk = self._chunks[number]
+        chunk.keys.insert(chunk.position_of(key), key)
+        chunk.values[key] = value
         self._row_count += 1
         self.content_bytes += len(key)
-        if len(keys) > CHUNK_ROWS:
+        if len(chunk.keys) > CHUNK_ROWS:
             half = CHUNK_ROWS // 2
-            self._chunks[number] = _Chunk(keys[:half], values[:half])
-            self._chunks.insert(number + 1, _Chunk(keys[half:], values[half:]))
-            self._bounds.insert(number, keys[half])
+            self._chunks[number] = chunk.part(0, half)
+            self._chunks.insert(number + 1, chunk.part(half, len(chunk.keys)))
+            self._bounds.insert(number, chunk.keys[half])
 
-    def _remove(self, number: int, position: int) -> None:
+    def _remove(self, number: int, key: bytes) -> None:
         chunk = self._chunks[number]
+        chunk.keys.pop(chunk.position_of(key))
+        del chunk.values[key]
         self._row_count -= 1
-        self.content_bytes -= len(chunk.keys.pop(position))
-        del chunk.values[position]
+        self.content_bytes -= len(key)
         if not chunk.keys and self._bounds:
             del self._chunks[number]
             del self._bounds[max(0, number - 1)]
@@ -196,7 +211,8 @@ class SortedRows(Collection):
 
     def digest_items(self) -> Iterator[object]:
         for chunk in self._chunks:
-            yield from zip(chunk.keys, chunk.values, strict=True)
+            for key in chunk.keys:
+                yield key, chunk.values[key]
 
     def free(self, count: int) -> bool:
         while self._chunks and count > 0:
@@ -210,7 +226,8 @@ def _parts(chunks: list[_Chunk]) -> Iterator[tuple[list[bytes], int]]:
     chunks.reverse()
     while chunks:
         chunk = chunks.pop()  # so that rows which were replaced meanwhile are freed one by one
-        for key, value in zip(chunk.keys, chunk.values, strict=True):
+        for key in chunk.keys:
+            value = chunk.values[key]
             if size >= PART_BYTES:
                 yield part, size
                 part, size = [], 0

@@ -21,7 +21,7 @@ from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point
 
-_BLOCKS: Final = b"e"
+_BLOCKS: Final = b"e"  # the least prefix
 _OPEN_BLOCK: Final = _BLOCKS + MAX_ID
 _AFTER_BLOCKS: Final = b"f"
 _HEAD_BYTES: Final = 64
@@ -100,7 +100,7 @@ class Stream(SortedRows):
     @property
     def first_id(self) -> bytes:
         """The id of the first entry; `MIN_ID` if there is none."""
-        _, block = self.first_from(_BLOCKS, _BLOCKS)
+        _, block = self.first(_BLOCKS)
         return blocks.id_at(block, 0) if block else MIN_ID
 
     @property
@@ -199,7 +199,7 @@ class Stream(SortedRows):
     def price_trimming(self, trimming: Trimming, added: int, spend: Callable[[int], None]) -> bool:
         """Pays for a `trim` after `added` new entries. Returns whether old entries may go."""
         removed = 0
-        key, block = self.first_from(_BLOCKS, _BLOCKS)
+        key, block = self.first(_BLOCKS)
         while count := trimming.count_in(block, self.length + added - removed, removed):
             spend(4 * ROW_STEPS)
             removed += count
@@ -212,7 +212,7 @@ class Stream(SortedRows):
         """Removes the oldest entries, and returns how many. It may pause."""
         removed = 0
         while True:
-            key, block = self.first_from(_BLOCKS, _BLOCKS)
+            key, block = self.first(_BLOCKS)
             count = trimming.count_in(block, self.length, removed)
             if not count:
                 return removed
@@ -228,21 +228,23 @@ class Stream(SortedRows):
         return bool(self.get(GROUP_PREFIX + name))
 
     def group(self, name: bytes) -> Group | None:
-        row = self.get(GROUP_PREFIX + name)
-        return Group(self, name, row) if row else None
+        key = GROUP_PREFIX + name
+        row = self.get(key)
+        return Group(self, key, row) if row else None
 
     def groups(self) -> Iterator[Group]:
         """Yields the groups in the order of their names."""
         for key, row in self.rows_with(GROUP_PREFIX):
-            yield Group(self, key[len(GROUP_PREFIX) :], row)
+            yield Group(self, key, row)
 
     def add_group(self, name: bytes, last_id: bytes, entries_read: int) -> Group:
         """Adds a group that does not exist."""
         self._last_group += 1
         self.group_count += 1
         row = new_group_row(self._last_group, last_id, entries_read)
-        self.set(GROUP_PREFIX + name, row)
-        return Group(self, name, row)
+        key = GROUP_PREFIX + name
+        self.set(key, row)
+        return Group(self, key, row)
 
     def remove_group(self, row_keys: list[bytes]) -> None:
         """Removes the group with these `Group.row_keys`. It may pause."""
