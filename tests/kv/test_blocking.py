@@ -5,7 +5,7 @@ import math
 import pytest
 from tests.kv.server import Server
 
-from quorate.kv.blocking import TOO_LATE
+from quorate.kv.blocking import TOO_LATE, sources_of
 from quorate.kv.data.events import Attempted
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.table.demand import Side
@@ -33,13 +33,16 @@ def test_attempt_is_reported_whatever_it_finds(server):
     assert server.apply(POP) == [b"b", b"x"]
     server.write("SET", "a", "x")
     assert server.apply(POP).code == "WRONGTYPE"
-    assert attempts_of(server) == [Attempted(7, 0, SOURCES, each) for each in (True, False, False)]
+    assert attempts_of(server) == [
+        Attempted(7, 0, POP.arguments, each) for each in (True, False, False)
+    ]
+    assert sources_of(POP.arguments) == SOURCES
 
 
 def test_attempt_after_its_deadline_takes_nothing(server):
     server.write("RPUSH", "a", "x")
     assert server.apply(Attempt(7, 0, "", POP.arguments, deadline_ms=1)) == TOO_LATE
-    assert attempts_of(server) == [Attempted(7, 0, (), was_empty=False)]
+    assert attempts_of(server) == [Attempted(7, 0, [], was_empty=False)]
     assert server.read("LLEN", "a") == 1
 
 

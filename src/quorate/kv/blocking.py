@@ -15,12 +15,18 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Probe, Side
 from quorate.protocol.replies import NULL_ARRAY, ErrorReply
 
-NIL_REPLIES: Final = (encode_reply(None), encode_reply(NULL_ARRAY))
+_NIL: Final = encode_reply(None)
+_NIL_ARRAY: Final = encode_reply(NULL_ARRAY)
 TOO_LATE: Final = ErrorReply(
     "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
 )
 """The reply to an `Attempt` after its deadline."""
 _ELEMENT_STEPS: Final = 20
+
+
+def is_nil(reply: bytes) -> bool:
+    """Whether the encoded reply to an attempt says that it found nothing."""
+    return reply in (_NIL, _NIL_ARRAY)
 
 
 def sources_of(call: list[bytes]) -> tuple[Probe, ...]:

@@ -116,13 +116,15 @@ class WriteExecutor:
 
     def _dispatch(self, write: AnyWrite, size: int) -> bytes:
         if type(write) is LoggedCommand:
-            return self._execute_command(write, size)
+            return self._execute_command(write.database, write.user, write.arguments, size)
+        if type(write) is Attempt:
+            return self._attempt(write, size)
         if type(write) is LoggedTransaction:
             return self._execute_transaction(write.user, write.watched, write.calls, size)
         if isinstance(write, LongTransaction):
             return self._execute_transaction(write.user, write.watched, write, size)
-        if isinstance(write, (Attempt, PutBack)):
-            return self._serve_blocked(write, size)
+        if isinstance(write, PutBack):
+            return self._put_back(write, size)
         if isinstance(write, (SetUser, DeleteUsers, SetAdmin)):
             return self._change_users(write)
         if isinstance(write, (SetMaxMemory, ChangeSettings)):
@@ -135,7 +137,8 @@ class WriteExecutor:
             return self._change_subscribers(write)
         if self._user_table.trusts_anonymous and self._needs_no_checks(write, size):
             return short_writes.apply(write, self._keyspace)
-        return self._execute_command(as_request(write), size)
+        request = as_request(write)
+        return self._execute_command(request.database, request.user, request.arguments, size)
 
     def _begin(self, database: int) -> Context:
         """Prepares the execution of the next command in the present entry."""
@@ -148,21 +151,23 @@ class WriteExecutor:
 
     # ------------------------------------------------------------------ commands
 
-    def _execute_command(self, request: LoggedCommand, size: int) -> bytes:
-        arguments, keyspace, level = request.arguments, self._keyspace, self._context.level
+    def _execute_command(
+        self, database: int, user: str, arguments: list[bytes], size: int
+    ) -> bytes:
+        keyspace, level = self._keyspace, self._context.level
         command = COMMANDS.get(arguments[0]) if arguments else None
         if command is None or command.level > level or level < Since.LOGGED_COMMANDS:
             return MALFORMED_REPLY
         try:
-            context = self._begin(request.database)
+            context = self._begin(database)
         except IndexError:
             return MALFORMED_REPLY
         context.check_permission = None
-        if self._user_table.must_check(request.user, level):
-            context.check_permission = check = self._user_table.find(request.user).check
+        if self._user_table.must_check(user, level):
+            context.check_permission = check = self._user_table.find(user).check
             check(command, arguments, level)
-        elif self._user_table.must_check_channels(request.user, level):
-            context.check_permission = check = self._user_table.find(request.user).check_channels
+        elif self._user_table.must_check_channels(user, level):
+            context.check_permission = check = self._user_table.find(user).check_channels
             check(command, arguments, level)
         if command.may_add_data and keyspace.is_full:
             raise out_of_memory()
@@ -188,26 +193,27 @@ class WriteExecutor:
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True
 
-    def _serve_blocked(self, write: Attempt | PutBack, size: int) -> bytes:
+    # ------------------------------------------------------------------ blocked clients
+
+    def _attempt(self, write: Attempt, size: int) -> bytes:
+        database, arguments, events = write.database, write.arguments, self._keyspace.events
+        if self._context.level < Since.BLOCKING or database >= DATABASES:
+            return MALFORMED_REPLY
+        if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
+            events.add(Attempted(write.turn, database, [], was_empty=False))
+            return encode_reply(blocking.TOO_LATE)
+        reply = b""
+        try:
+            reply = self._execute_command(database, write.user, arguments, size)
+        finally:
+            events.add(Attempted(write.turn, database, arguments, blocking.is_nil(reply)))
+        return reply
+
+    def _put_back(self, write: PutBack, size: int) -> bytes:
         if self._context.level < Since.BLOCKING or write.database >= DATABASES:
             return MALFORMED_REPLY
-        if isinstance(write, PutBack):
-            self._context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
-            return blocking.put_back(self._begin(write.database), write)
-        if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
-            event = Attempted(write.turn, write.database, (), was_empty=False)
-            self._keyspace.events.add(event)
-            return encode_reply(blocking.TOO_LATE)
-        sources, reply = blocking.sources_of(write.arguments), b""
-        try:
-            reply = self._execute_command(
-                LoggedCommand(write.database, write.user, write.arguments), size
-            )
-        finally:
-            was_empty = reply in blocking.NIL_REPLIES
-            event = Attempted(write.turn, write.database, sources, was_empty)
-            self._keyspace.events.add(event)
-        return reply
+        self._context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
+        return blocking.put_back(self._begin(write.database), write)
 
     # ------------------------------------------------------------------ transactions
 
@@ -261,7 +267,7 @@ class WriteExecutor:
             ]
         except CommandError as error:
             reply = transactions.aborted(error)
-        if isinstance(reply, ErrorReply):
+        if type(reply) is ErrorReply:
             keyspace.undo()
             if has_scripts:
                 keyspace.scripts.undo()

@@ -107,13 +107,13 @@ class Attempted(Event, frozen=True):
     Attributes:
         turn: that of the attempt.
         database: its number.
-        sources: those of the call's `Demand`; none if it came too late.
+        call: its name and arguments, for `blocking.sources_of`; empty if it came too late.
         was_empty: whether it found nothing.
     """
 
     turn: int
     database: int
-    sources: tuple[tuple[bytes, ...], ...]
+    call: list[bytes]
     was_empty: bool
 
 

@@ -1,6 +1,6 @@
 """The two writes by which nodes serve blocked clients, as the log holds them; from level 7 on."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, final
 
 import msgspec
 
@@ -10,6 +10,7 @@ MAX_PUT_BACK_ELEMENTS: Final = 1_000
 """One `PutBack` has no more, so that it needs no pause and stays below any ceiling on work."""
 
 
+@final
 class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=30):
     """A blocking command, executed without waiting and reported to every node as `Attempted`.
 

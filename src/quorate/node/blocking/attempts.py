@@ -29,6 +29,17 @@ _PUT_BACK_BYTES: Final = 1024 * 1024
 """One `PutBack` ends with the element that reaches this size."""
 
 
+class _Submitted:
+    """An attempt in flight."""
+
+    __slots__ = ("began_at", "turn", "waiter")
+
+    def __init__(self, waiter: Waiter, turn: int, began_at: int) -> None:
+        self.waiter = waiter
+        self.turn = turn
+        self.began_at = began_at
+
+
 class AttemptOutcome:
     """The result of one attempt.
 
@@ -66,45 +77,41 @@ class Attempts:
         self.lines: list[str] = []
         self.statistics = statistics
         self._writes = writes
-        self._began_at: dict[int, int] = {}  # of the attempts in flight, by number
-        self._in_flight: dict[int, int] = {}  # how many writes each connection has, by its id
+        self._in_flight: dict[int, _Submitted] = {}  # by number
+        self._putting_back: dict[int, int] = {}  # how many writes a connection has, by its id
         self._last_number = 0
         self._held_until = 0  # the number of the last attempt that `held` waits for
 
     @property
     def waiting_since(self) -> int | None:
         """When the oldest attempt in flight began."""
-        return next(iter(self._began_at.values()), None)
+        for attempt in self._in_flight.values():
+            return attempt.began_at
+        return None
 
     @property
     def connections(self) -> set[int]:
         """The ids of the connections for which an element could be lost with this process."""
         unsent = [each.waiter.connection.id for each in self.outcomes + self.held]
-        return set(unsent).union(self._in_flight)
-
-    def _count_write(self, waiter: Waiter, change: int) -> None:
-        writes = self._in_flight.pop(waiter.connection.id, 0) + change
-        if writes:
-            self._in_flight[waiter.connection.id] = writes
+        unanswered = [each.waiter.connection.id for each in self._in_flight.values()]
+        return {*unsent, *unanswered, *self._putting_back}
 
     def submit(self, waiter: Waiter, turn: int, now: int, *, deadline_ms: int) -> None:
         """Makes an attempt for a waiter; see `Attempt` for the arguments."""
         waiter.turn, waiter.attempted_at = turn, now
         self._last_number += 1
-        self._began_at[self._last_number] = now
+        self._in_flight[self._last_number] = _Submitted(waiter, turn, now)
         self.statistics.attempts += 1
         user = waiter.connection.state.user
         attempt = Attempt(turn, waiter.database, user, waiter.arguments, deadline_ms)
-        on_reply = partial(self._answered, waiter, turn, self._last_number)
-        self._count_write(waiter, 1)
-        self._writes.add(encode_request(attempt), on_reply, now)
+        self._writes.add(encode_request(attempt), partial(self._answered, self._last_number), now)
 
-    def _answered(self, waiter: Waiter, turn: int, number: int, reply: Reply, _now: int) -> None:
-        is_empty = reply is None or type(reply) is NullArray
+    def _answered(self, number: int, reply: Reply, _now: int) -> None:
+        attempt = self._in_flight[number]
+        waiter, is_empty = attempt.waiter, reply is None or type(reply) is NullArray
         encoded = b"" if is_empty else encode_reply(reply, waiter.connection.state.protocol)
-        del self._began_at[number]  # only now, since the encoding may pause
-        self._count_write(waiter, -1)
-        self.outcomes.append(AttemptOutcome(waiter, turn, number, reply, encoded))
+        del self._in_flight[number]  # only now, since the encoding may pause
+        self.outcomes.append(AttemptOutcome(waiter, attempt.turn, number, reply, encoded))
 
     # ------------------------------------------------------------------ putting back
 
@@ -121,17 +128,22 @@ class Attempts:
 
     def put_back_held(self, now: int) -> None:
         """Submits the held elements, unless an earlier attempt may add to them."""
-        if next(iter(self._began_at), self._held_until + 1) <= self._held_until:
+        if next(iter(self._in_flight), self._held_until + 1) <= self._held_until:
             return
         held, self.held = self.held, []
         for outcome in sorted(held, key=lambda each: each.number, reverse=True):
             for write in _put_backs(outcome.waiter, outcome.reply):
                 on_reply = partial(self._put_back, outcome.waiter, write.key, len(write.elements))
-                self._count_write(outcome.waiter, 1)
+                self._count_put_back(outcome.waiter, 1)
                 self._writes.add(encode_request(write), on_reply, now)
 
+    def _count_put_back(self, waiter: Waiter, change: int) -> None:
+        writes = self._putting_back.pop(waiter.connection.id, 0) + change
+        if writes:
+            self._putting_back[waiter.connection.id] = writes
+
     def _put_back(self, waiter: Waiter, key: bytes, elements: int, reply: Reply, _now: int) -> None:
-        self._count_write(waiter, -1)
+        self._count_put_back(waiter, -1)
         if isinstance(reply, ErrorReply):
             self._report_loss(waiter, key, reply)
         else:

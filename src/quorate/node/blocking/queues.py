@@ -12,6 +12,13 @@ def _rank(waiter: Waiter) -> tuple[int, int]:
     return waiter.rank
 
 
+def _is_ahead(waiter: Waiter, other: Waiter) -> bool:
+    """Compares the ranks. Compiled code would build two tuples for `<`."""
+    since, arrival = waiter.rank
+    other_since, other_arrival = other.rank
+    return since < other_since or (since == other_since and arrival < other_arrival)
+
+
 class WaitQueues:
     """A waiter leaves its queues for an attempt, and returns to its old place if that is empty.
 
@@ -46,7 +53,7 @@ class WaitQueues:
         waiter.is_queued = True
         for source in waiter.sources:
             queue = self._queues.get(source) or self._open(source)
-            if queue and waiter.rank < queue[-1].rank:
+            if queue and _is_ahead(waiter, queue[-1]):
                 insort(queue, waiter, key=_rank)
             else:
                 queue.append(waiter)

@@ -15,6 +15,7 @@ All of this is a hint. An attempt is safe at any time, and nodes may differ in t
 from collections import OrderedDict
 from typing import Final
 
+from quorate.kv.blocking import sources_of
 from quorate.kv.data.events import Attempted
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.connections.waiter import Source
@@ -131,9 +132,10 @@ class Turns:
         node = turn >> _NUMBER_BITS
         if node == self._node:
             self.release(turn)
-        if not (was_empty or self._owed or self._queues.has_waiters):
+        has_rival = node != self._node and self._queues.has_waiters
+        if not (was_empty or self._owed or has_rival):
             return
-        for probe in attempt.sources:
+        for probe in sources_of(attempt.call):
             source = (attempt.database, probe)
             if was_empty:
                 self._owe(source, node)
