@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from tests.kv.like_redis.test_strings import commands, keys, run
 from tests.kv.server import Server
 
+from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, encode_request
 from quorate.kv.old_levels.caps import MAX_BIT_BYTES, MAX_REPLY_BYTES
 from quorate.kv.old_levels.transactions import MAX_WORK
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
@@ -153,6 +154,18 @@ def test_undone_flush_leaves_the_record_of_changes_as_it_was():
     twice = "for i = 1, 2 do redis.call('MSET', 'k', 1, 'other', 2) redis.call('FLUSHDB') end"
     assert "undone" in server.write("EVAL", f"{twice} while true do end", 0).text
     assert server.transact(watched=watched) == []
+
+
+def test_change_is_noticed_after_an_undone_one_in_its_entry():
+    server = Server()
+    server.configure("max-work-ms", 10)
+    watched = watch(server, b"k")
+    server.enter()
+    too_much = (0, [b"SETRANGE", b"k", b"60000000", b"x"])
+    undone = LoggedTransaction("", [], [(0, [b"SET", b"k", b"1"]), too_much])
+    assert b"EXECABORT" in server.machine.apply(encode_request(undone))
+    server.machine.apply(encode_request(LoggedCommand(0, "", [b"INCR", b"k"])))
+    assert server.transact(watched=watched) == NULL_ARRAY
 
 
 def fingerprint(server, key):

@@ -72,6 +72,9 @@ class Database:
         "_journal",
         "_ledger",
         "_mean_ttl_ms",
+        "_noted",
+        "_noted_index",
+        "_noted_slot",
         "_notifier",
         "_recorded",
         "_values",
@@ -94,6 +97,8 @@ class Database:
         self._journal = journal
         self._recorded: KeyRecords | None = None
         self.changes = Changes()
+        self._noted: Changes | None = None  # these three are the last write of `_note_index`
+        self._noted_slot = self._noted_index = 0
         self.size = 0
         self._clock = clock
         self._ledger = ledger
@@ -176,7 +181,8 @@ class Database:
         if not len(value):
             self.delete(key)
             return
-        self._note_change(key)
+        self._note_index(key)
+        self._events.key_changed(key)
         if self._notifier.classes:
             self._report_if_new(key, value)
         old = self._values.get(key)
@@ -392,7 +398,11 @@ class Database:
         self._events.key_changed(key)
 
     def _note_index(self, key: bytes) -> None:
-        self.changes.of_some[self._slot_of(key)] = self._clock.index
+        """Writes to `changes`, unless that repeats the last write, as most commands would."""
+        changes, slot, index = self.changes, self._slot_of(key), self._clock.index
+        if changes is not self._noted or slot != self._noted_slot or index != self._noted_index:
+            self._noted, self._noted_slot, self._noted_index = changes, slot, index
+            changes.of_some[slot] = index
 
     def _slot_of(self, key: bytes) -> int:
         return self._values.hash_of(key) >> CHANGE_SHIFT
@@ -470,6 +480,7 @@ class Database:
             elif stored is not None:
                 self._replace(key, None, stored, None)
         self._records().restore_changes()
+        self._noted = None
 
     def end_recording(self) -> None:
         self._records().free()

@@ -147,6 +147,8 @@ class HashedDict(Generic[ValueT]):
     def set(self, key: bytes, value: ValueT) -> ValueT | None:
         """Sets the value of a key. Returns the old one, or None if there was none."""
         old, key_hash = self.get(key), self._last_hash
+        if old is value:  # such as a collection that has changed in place
+            return old
         place = key_hash >> self._shift
         bucket = self._directory[place]
         if self._walk is not None:

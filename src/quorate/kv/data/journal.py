@@ -88,14 +88,15 @@ class Journal:
         self.message_bytes = 0
         self.databases: list[Journaled] = []
         self.removed: list[Collection] = []
-        self._changed: dict[int, Collection] = {}  # by id, as are the next two
-        self._left: dict[int, Collection] = {}
+        self._changed: list[Collection] = []
+        self._left: dict[int, Collection] = {}  # by id, as are the strings
         self._strings: dict[int, _OldBytes] = {}
 
     def add_collection(self, value: Collection) -> None:
         """Lets an original record its changes."""
-        if not value.is_small and id(value) not in self._changed:
-            self._changed[id(value)] = value
+        if not value.is_journaled and not value.is_small:
+            value.is_journaled = True
+            self._changed.append(value)
             value.begin_recording()
 
     def add_left(self, value: Collection) -> None:
@@ -129,7 +130,7 @@ class Journal:
         """Gives all keys their old values. All values leave their keys first: some have moved."""
         for database in self.databases:
             database.remove_recorded()
-        for value in self._changed.values():
+        for value in self._changed:
             value.undo()
             pause_point()
         for old in self._strings.values():
@@ -146,9 +147,9 @@ class Journal:
         while self.databases:
             self.databases.pop().end_recording()
         while self._changed:
-            value = self._changed.popitem()[1]
+            value = self._changed.pop()
             value.end_recording()
-            value.kept_bytes = 0
+            value.is_journaled, value.kept_bytes = False, 0
             if len(self._changed) % RECORDS_PER_PAUSE == 1:
                 pause_point()
         while self._left:
@@ -180,6 +181,7 @@ class KeyRecords:
         self._journal = journal
         self._values = values
         self._changes = changes
+        self._indices = changes.of_some
         self._places: dict[int, int | None] = {}
 
     def add(self, key: bytes, changes: Changes) -> None:
@@ -210,7 +212,7 @@ class KeyRecords:
         place = self._values.hash_of(key) >> CHANGE_SHIFT
         # Undo drops the `Changes` of a later swap as a whole.
         if changes is self._changes:
-            self._places.setdefault(place, changes.of_some.get(place))
+            self._places.setdefault(place, self._indices.get(place))
 
     def add_removal(self, key: bytes, changes: Changes) -> None:
         """Records that the value of a key is about to leave it."""
@@ -251,7 +253,7 @@ class KeyRecords:
 
     def restore_changes(self) -> None:
         """Restores the old indices of the recorded slots."""
-        indices = self._changes.of_some
+        indices = self._indices
         for place, index in self._places.items():
             if index is None:
                 del indices[place]

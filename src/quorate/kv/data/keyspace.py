@@ -54,6 +54,14 @@ def databases_at(level: int) -> int:
     return 1 if level < Since.DATABASES else DATABASES
 
 
+def _max_reply_bytes(settings: ClusterSettings) -> int:
+    if not settings.max_memory:
+        return LARGEST_VALUE_BYTES
+    is_fitted = settings.is_max_memory_proposed and settings.is_max_memory_fitted
+    least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
+    return min(LARGEST_VALUE_BYTES, max(least, settings.max_memory // 4))
+
+
 class Keyspace:
     """The databases.
 
@@ -72,6 +80,8 @@ class Keyspace:
         settings: the settings of the cluster; only `configure` changes them.
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
         max_work_ms: a copy of that setting; read-only.
+        max_reply_bytes: from level 7 on, the limit on a reply that an entry makes, inside a script
+            too; read-only.
         evicts: a copy of that property of the settings; read-only.
         marks: what decides which keys are evicted.
         tolerated_bytes: not 0 during a write for which keys can be evicted. The data may then have
@@ -86,6 +96,7 @@ class Keyspace:
         self.settings = DEFAULT_SETTINGS
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
+        self.max_reply_bytes = _max_reply_bytes(DEFAULT_SETTINGS)
         self.counts = KeyCounts()
         self.evicts = self._marks_reads = False
         self.marks = Marks(DEFAULT_SETTINGS.eviction_policy, DATABASES)
@@ -122,6 +133,7 @@ class Keyspace:
             self._marks_reads = settings.evicts and policy.has_marks
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
+            self.max_reply_bytes = _max_reply_bytes(settings)
             self.resume_key_events()
             self.events.add(SettingsChanged(settings))
 
@@ -171,15 +183,6 @@ class Keyspace:
         if not self.has_room_for(size):
             self.refused_bytes = self._ledger.size + self._journal.kept_bytes + size
             raise NoRoomError
-
-    @property
-    def max_reply_bytes(self) -> int:
-        """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
-        if not self.max_memory:
-            return LARGEST_VALUE_BYTES
-        is_fitted = self.settings.is_max_memory_proposed and self.settings.is_max_memory_fitted
-        least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
-        return min(LARGEST_VALUE_BYTES, max(least, self.max_memory // 4))
 
     def check_held_messages(self) -> None:
         """Refuses a script or transaction whose messages are larger together than a reply."""

@@ -40,10 +40,10 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
         reply: the reply to a command.
         cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
     """
-    if reply is OK:
-        return OK_REPLY
     if _is_integer(reply):
         return _encode(reply)
+    if reply is OK:
+        return OK_REPLY
     if type(reply) is ErrorReply:
         return _encode(Failure(3, str(reply)))
     return _encode(Answer(_pack(reply, cuts_arrays=cuts_arrays)))
@@ -65,7 +65,7 @@ def _pack(reply: Reply, *, cuts_arrays: bool) -> object:
         return _pack_array(reply, cuts_arrays=cuts_arrays)
     if reply is OK:
         return _PACKED_OK
-    if isinstance(reply, Shaped):
+    if type(reply) is Shaped:
         return Ext(int(reply.shape), _encode(_pack_array(reply.items, cuts_arrays=cuts_arrays)))
     if isinstance(reply, (NullArray, SimpleString, DoubleText, ErrorReply)):
         return _extension_of(reply)
@@ -100,9 +100,19 @@ def _pack_array(items: Sequence[Reply], *, cuts_arrays: bool) -> object:
     return Ext(PARTS_CODE, whole)
 
 
-def _pack_items(items: Sequence[Reply], *, cuts_arrays: bool) -> Sequence[object]:
-    if all(_is_plain(each) for each in items):
-        return items
-    if len(items) > _FEW_ITEMS:
-        pause_point()
-    return [_pack(each, cuts_arrays=cuts_arrays) for each in items]
+def _pack_items(items: Sequence[object], *, cuts_arrays: bool) -> list[object]:
+    """Returns the list itself if no item changes, as in most replies."""
+    given = items if isinstance(items, list) else [*items]
+    packed, needs_pause = given, len(given) > _FEW_ITEMS
+    for position, item in enumerate(given):
+        if _is_plain(item):
+            continue
+        if needs_pause:
+            needs_pause = False
+            pause_point()
+        packed_item = _pack(cast("Reply", item), cuts_arrays=cuts_arrays)
+        if packed_item is not item:
+            if packed is given:
+                packed = given.copy()
+            packed[position] = packed_item
+    return packed

@@ -43,6 +43,7 @@ class Collection:
         counted_deadline_ms: the `next_deadline_ms` that its database knows; 0 for none.
         kept_bytes: the computed memory of the members that it has removed while recording, and
             keeps for `undo`. The journal reads and resets it.
+        is_journaled: whether the open journal has let it record. Only the journal uses it.
     """
 
     type_name: ClassVar[str] = ""
@@ -53,6 +54,7 @@ class Collection:
         self.counted_bytes = 0
         self.counted_deadline_ms = 0
         self.kept_bytes = 0
+        self.is_journaled = False
 
     def __len__(self) -> int:
         raise NotImplementedError

@@ -38,7 +38,7 @@ class Keyed(Collection, Generic[ValueT]):
         super().__init__()
         self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
         # While it records: the old values of changed members, and a copy if it was not hashed.
-        self._old_values: HashedDict[Any] | None = None
+        self._old_values: Keyed[Any] | None = None
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
 
     def __len__(self) -> int:
@@ -46,7 +46,10 @@ class Keyed(Collection, Generic[ValueT]):
 
     def get(self, member: bytes) -> ValueT | None:
         """Returns the value of a member, or None."""
-        return self.members.get(member)
+        members = self.members
+        if isinstance(members, HashedDict):  # compiled, a call on the union is twice as slow
+            return members.get(member)
+        return members.get(member)
 
     def set(self, member: bytes, value: ValueT) -> ValueT | None:
         """Adds a member or replaces its value. Returns the old value, or None."""
@@ -60,7 +63,7 @@ class Keyed(Collection, Generic[ValueT]):
                 self.members = HashedDict(members)
         self.content_bytes += _length(value) + (len(member) if old is None else -_length(old))
         old_values = self._old_values
-        if old_values is not None and member not in old_values:
+        if old_values is not None and old_values.get(member) is None:
             self._record(old_values, member, old)
         return old
 
@@ -80,7 +83,7 @@ class Keyed(Collection, Generic[ValueT]):
                 old_values.pop(member)
         return old
 
-    def _record(self, old_values: HashedDict[Any], member: bytes, old: ValueT | None) -> None:
+    def _record(self, old_values: "Keyed[Any]", member: bytes, old: ValueT | None) -> None:
         old_values.set(member, _ABSENT if old is None else old)
         if old is not None:
             self.kept_bytes += self.member_bytes + len(member) + _length(old)
@@ -146,7 +149,7 @@ class Keyed(Collection, Generic[ValueT]):
 
     def begin_recording(self) -> None:
         members = self.members
-        self._old_values = HashedDict()
+        self._old_values = Keyed()
         if not isinstance(members, HashedDict):
             self._old_listed = members.copy(), self.content_bytes
 
@@ -158,7 +161,7 @@ class Keyed(Collection, Generic[ValueT]):
             self.release()
             self.members, self.content_bytes = self._old_listed
         else:
-            for piece in _pieces(old_values.buckets()):
+            for piece in old_values.pieces():
                 for member, value in piece.items():
                     if value is _ABSENT:
                         self.pop(member)

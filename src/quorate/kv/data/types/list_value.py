@@ -221,7 +221,8 @@ class List(Collection):
     # ------------------------------------------------------------------ for its database
 
     def packed(self) -> object:
-        return self.tag, [*chain.from_iterable(self._chunks)]
+        chunks = self._chunks
+        return self.tag, chunks[0] if len(chunks) == 1 else [*chain.from_iterable(chunks)]
 
     def unpack(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
         self._chunks.append(tuple(part[1]))
