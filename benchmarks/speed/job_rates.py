@@ -4,9 +4,10 @@
         [PROGRAM ...]
 
 The servers and programs are those of `benchmarks.jobs`, without faults: both systems are found
-through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. Both run together and
-take turns. In a turn a producer sends jobs as quickly as it can, and the time runs until the last
-job has run. The logs of all processes stay in the directory.
+through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. A program uses the
+first node of Quorate that it asks, so there are two clusters: that node is the leader in one, and a
+follower in the other. All run together and take turns. In a turn a producer sends jobs as quickly
+as it can, and the time runs until the last job has run. The logs stay in the directory.
 """
 
 import argparse
@@ -31,8 +32,8 @@ PROGRAMS = {
     "bullmq": programs.bullmq(),
 }
 HEADER = """\
-| jobs per second | Quorate | Redis with two replicas | ratio | µs of servers, Quorate / Redis |
-|---|---|---|---|---|"""
+| jobs per second | through | Quorate | Redis | ratio | µs of servers, Quorate / Redis |
+|---|---|---|---|---|---|"""
 WARM_UP_JOBS = 200
 WARM_UP_S = 3.0
 """The first jobs are spread over this time, in which all workers start."""
@@ -68,11 +69,16 @@ class Deployment:
 
 
 @contextlib.contextmanager
-def deployed(program: Program, system: type[Servers], directory: Path) -> Iterator[Deployment]:
+def deployed(
+    program: Program, system: type[Servers], directory: Path, *, asks_leader: bool = True
+) -> Iterator[Deployment]:
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.closing(Network(4, directory)) as network:
         servers = system(network)
         servers.start()
+        leader = servers.leader()
+        follower = next(host for host in servers.hosts if host is not leader)
+        servers.first_sentinel = leader if asks_leader else follower
         ledger = Ledger(directory / "ledger")
         with Supervisor(program, servers, ledger, traces_losses=False) as supervisor:
             deployment = Deployment(servers, supervisor, ledger)
@@ -80,21 +86,29 @@ def deployed(program: Program, system: type[Servers], directory: Path) -> Iterat
             yield deployment
 
 
-def measure(program: Program, directory: Path, *, rounds: int, seconds: float) -> str:
+def measure(program: Program, directory: Path, *, rounds: int, seconds: float) -> list[str]:
+    """Returns the program's rows of the table."""
     with (
-        deployed(program, QuorateServers, directory / "quorate") as ours,
-        deployed(program, RedisServers, directory / "redis") as theirs,
+        deployed(program, QuorateServers, directory / "leader") as leader,
+        deployed(program, RedisServers, directory / "redis") as redis,
+        deployed(program, QuorateServers, directory / "follower", asks_leader=False) as follower,
     ):
-        both = (ours, theirs)
-        count = max(WARM_UP_JOBS, round(min(each.run(WARM_UP_JOBS) for each in both) * seconds))
+        deployments = (leader, redis, follower)
+        slowest = min(each.run(WARM_UP_JOBS) for each in deployments)
+        count = max(WARM_UP_JOBS, round(slowest * seconds))
         for number in range(rounds):
-            for each in both[:: -1 if number % 2 else 1]:
+            for each in deployments[:: -1 if number % 2 else 1]:
                 each.take_turn(count)
+    return [row(program, "the leader", leader, redis), row(program, "a follower", follower, redis)]
+
+
+def row(program: Program, through: str, ours: Deployment, theirs: Deployment) -> str:
     cells = (
         program.name,
-        *(f"{statistics.median(each.rates):,.0f}" for each in both),
+        through,
+        *(f"{statistics.median(each.rates):,.0f}" for each in (ours, theirs)),
         format_ratio(ours.rates, theirs.rates),
-        " / ".join(f"{each.cpu_us:,.0f}" for each in both),
+        f"{ours.cpu_us:,.0f} / {theirs.cpu_us:,.0f}",
     )
     return f"| {' | '.join(cells)} |"
 
@@ -111,15 +125,12 @@ def main() -> None:
     if arguments.rounds < 2:
         parser.error("an interval needs at least two --rounds")
     exit_if_impossible()
-    rows = [
-        measure(
-            PROGRAMS[name],
-            arguments.directory.absolute() / name,
-            rounds=arguments.rounds,
-            seconds=arguments.seconds,
+    rows = []
+    for name in arguments.programs or PROGRAMS:
+        directory = arguments.directory.absolute() / name
+        rows += measure(
+            PROGRAMS[name], directory, rounds=arguments.rounds, seconds=arguments.seconds
         )
-        for name in arguments.programs or PROGRAMS
-    ]
     print(HEADER, *rows, sep="\n")
 
 

@@ -49,7 +49,11 @@ def wait_for(find: Callable[[], T | None], what: str) -> T:
 
 
 class Servers(ABC):
-    """A system on the first three hosts of a network. The fourth is for the application."""
+    """A system on the first three hosts of a network. The fourth is for the application.
+
+    Attributes:
+        first_sentinel: the host that programs ask first. A node of Quorate names itself.
+    """
 
     name: str
     sentinel_port: int
@@ -57,11 +61,13 @@ class Servers(ABC):
     def __init__(self, network: Network) -> None:
         self._network = network
         *self.hosts, self.application_host = network.hosts
+        self.first_sentinel = self.hosts[0]
         self._processes: dict[Host, list[subprocess.Popen[bytes]]] = {}
 
     @property
     def sentinels(self) -> list[str]:
-        return [f"{host.address}:{self.sentinel_port}" for host in self.hosts]
+        hosts = sorted(self.hosts, key=lambda host: host is not self.first_sentinel)
+        return [f"{host.address}:{self.sentinel_port}" for host in hosts]
 
     @property
     def cpu_s(self) -> float:
