@@ -44,7 +44,7 @@ class Level6Host(EchoHost):
 def run(script, *arguments, host=None, sandbox=None):
     source = script.encode()
     sha = hashlib.sha1(source).hexdigest().encode()
-    return (sandbox or SANDBOX).run_script(source, sha, [], arguments, host or EchoHost())
+    return (sandbox or SANDBOX).run_script(source, sha, [], [*arguments], host or EchoHost())
 
 
 def run_at_level_6(script, *arguments, host=None):

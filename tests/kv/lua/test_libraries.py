@@ -42,7 +42,7 @@ def run(source, *arguments, seed=0):
     source = source if isinstance(source, bytes) else source.encode()
     host = EchoHost()
     host.seed = seed
-    return SANDBOX.run_script(source, b"sha", [], arguments, host)
+    return SANDBOX.run_script(source, b"sha", [], [*arguments], host)
 
 
 @pytest.fixture(scope="module")

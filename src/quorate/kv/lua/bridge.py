@@ -2,7 +2,7 @@
 
 import hashlib
 import mmap
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Final
 
 from quorate.kv.lua.conversion import (
@@ -13,7 +13,8 @@ from quorate.kv.lua.conversion import (
     MAX_SINGLE_VALUES,
     Converter,
     Tables,
-    as_slots,
+    add_slots,
+    count_slots,
     lua_bytes,
     number_text,
 )
@@ -32,6 +33,8 @@ _WORD_UNITS: Final = 15
 _INTEGER_UNITS: Final = 30
 _DOUBLE_UNITS: Final = 500
 _MAX_WORDS: Final = 1_000_000
+_OK: Final = OK  # compiled code looks up an imported name at each use
+_STATUS: Final = SimpleString
 
 _Answer = tuple[object, ...]
 """For `receive` in `calls.lua`: a price, the kind of a reply or None, and its values."""
@@ -50,6 +53,13 @@ def too_much_memory(max_bytes: int) -> bytes:
         b"memory exceeds maximum allowed for a script (%d bytes): hold less at a time, or raise "
         b"maxmemory" % max_bytes
     )
+
+
+def _size_of(texts: list[bytes]) -> int:
+    size = 0
+    for text in texts:
+        size += len(text)
+    return size
 
 
 class _WordsError(Exception):
@@ -100,31 +110,37 @@ class Bridge:
         """Returns the steps of the host when this many units are left."""
         return self._max_steps - left // self._units_per_step
 
-    def take_arguments(
-        self, budget: int, keys: Sequence[bytes], arguments: Sequence[bytes]
-    ) -> list[object]:
-        """Returns the budget that is left, and keys and arguments as `running.lua` takes them."""
-        texts, size = [*keys, *arguments], 0
-        for text in texts:
-            size += len(text)
-        units = budget - _RUN_UNITS - _ARGUMENT_UNITS * len(texts) - size // BYTES_PER_UNIT
-        self._reply_bytes = size + ITEM_BYTES * len(texts)
+    def add_arguments(
+        self, values: list[object], budget: int, keys: list[bytes], arguments: list[bytes]
+    ) -> None:
+        """Appends the budget that is left, and keys and arguments as `running.lua` takes them."""
+        count, size = len(keys) + len(arguments), _size_of(keys) + _size_of(arguments)
+        units = budget - _RUN_UNITS - _ARGUMENT_UNITS * count - size // BYTES_PER_UNIT
+        self._reply_bytes = size + ITEM_BYTES * count
         if self._reply_bytes > _SMALL_BYTES and self._counts_memory:
             if self._reply_bytes > self._host.max_bytes:
                 raise LimitError(too_much_memory(self._host.max_bytes).decode())
             check_memory(SPARE_BYTES + self._reply_bytes)
+        units = self._pay_for_similar(self._pay_for_similar(units, keys), arguments)
+        values.append(units)
+        price, tables = budget - units, self._tables
+        if units < 0:  # the run ends at once
+            values.append(0)
+        elif count > MAX_SINGLE_VALUES or price > tables.units_at_once:
+            values.extend((None, tables.make(keys, price), tables.make(arguments, price)))
+        else:
+            values.append(count_slots(len(keys)))
+            add_slots(values, keys)
+            add_slots(values, arguments)
+
+    def _pay_for_similar(self, units: int, texts: list[bytes]) -> int:
+        """Returns the units that are left."""
         for text in texts:
             if units >= 0 and len(text) >= HASHED_BYTES:
                 units -= self._strings.add(text)
                 if self._reply_bytes > _SMALL_BYTES:
                     pause_point()
-        if units < 0:  # the run ends at once
-            return [units, 0]
-        price, tables = budget - units, self._tables
-        if len(texts) > MAX_SINGLE_VALUES or price > tables.units_at_once:
-            return [units, None, tables.make(keys, price), tables.make(arguments, price)]
-        key_slots = as_slots([*keys])
-        return [units, len(key_slots), *key_slots, *as_slots([*arguments])]
+        return units
 
     # ------------------------------------------------------------------ for Lua
 
@@ -220,7 +236,7 @@ class Bridge:
             return units, None, float(reply)
         if reply is None:
             return units + ITEM_UNITS, None, None if self._resp == 3 else False
-        if reply is OK or (type(reply) is SimpleString and reply == OK):
+        if reply is _OK or (type(reply) is _STATUS and reply == _OK):
             return units, b"ok", b"OK"
         size = ITEM_BYTES + len(reply) if type(reply) is bytes else lua_bytes(reply)
         if size > _SMALL_BYTES and self._counts_memory and not self._make_room(size):
@@ -229,12 +245,13 @@ class Bridge:
         if type(reply) is bytes:
             return units + len(reply) // BYTES_PER_UNIT + self._strings.add(reply), None, reply
         converter = Converter(self._tables, self._strings, left - units, self._resp)
-        if self._has_shortcuts:
-            value = converter.convert_to_slots(reply)
-        else:
-            value = converter.convert(reply)
+        value = (
+            converter.convert_to_list(reply) if self._has_shortcuts else converter.convert(reply)
+        )
         self._command_units += converter.units
         units += converter.units
         if type(value) is list:
-            return units, b"array", *value
+            answer: list[object] = [units, b"array"]
+            add_slots(answer, value)
+            return tuple(answer)
         return units, b"err" if type(reply) is ErrorReply else None, value

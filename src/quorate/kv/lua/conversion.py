@@ -41,16 +41,20 @@ def number_text(number: float) -> bytes:
     return b"nan" if math.isnan(number) else format_double(number)
 
 
-def as_slots(items: list[object]) -> list[object]:
-    """Pads items for a constructor of Lua, whose table then equals one that was filled in order.
+def count_slots(count: int) -> int:
+    """Returns the size of the array of a table that was filled in order: a power of two.
 
-    The size of a table's array decides what `#` gives once the table has holes.
+    That size decides what `#` gives once the table has holes.
     """
-    count = len(items)
-    while count & count - 1:  # up to a power of two
-        items.append(None)
+    while count & count - 1:
         count += 1
-    return items
+    return count
+
+
+def add_slots(values: list[object], items: list[Any]) -> None:
+    """Appends items for a constructor of Lua, padded to the size of `count_slots`."""
+    for index in range(count_slots(len(items))):
+        values.append(items[index] if index < len(items) else None)  # noqa: PERF401 - no generator
 
 
 def error_text(text: bytes) -> bytes:
@@ -158,7 +162,7 @@ class Converter:
         self._budget = budget
         self._is_resp3 = resp == 3
 
-    def convert_to_slots(self, reply: Reply) -> object:
+    def convert_to_list(self, reply: Reply) -> object:
         """Like `convert`, but returns a short array as a list for a constructor of Lua."""
         replies = reply
         if type(reply) is Shaped and reply.shape is not Shape.PAIRED_MAP:
@@ -167,7 +171,7 @@ class Converter:
             return self.convert(reply)
         self.units += ITEM_UNITS
         items = self._items(replies)
-        return as_slots(items) if self.units <= self._tables.units_at_once else self._table(items)
+        return items if self.units <= self._tables.units_at_once else self._table(items)
 
     def convert(self, reply: Reply) -> object:
         self.units += ITEM_UNITS

@@ -7,6 +7,7 @@ the function's own. The original instruction stays, and so do Lua's own error me
 from typing import Final
 
 from quorate.kv.lua import bytecode as op
+from quorate.kv.lua import leftovers
 from quorate.kv.lua.bytecode import (
     CompileWork,
     Prototype,
@@ -14,9 +15,11 @@ from quorate.kv.lua.bytecode import (
     fields,
     instruction,
     jump,
+    target_of,
     wide,
 )
 from quorate.kv.lua.host import Rules
+from quorate.kv.lua.similar_strings import HASHED_BYTES
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 _MAX_REGISTERS: Final = 250
@@ -33,6 +36,7 @@ _ADDED_STEPS: Final = 4
 _JUMPS: Final = frozenset({op.JMP, op.FORLOOP, op.FORPREP})
 _ARITHMETIC: Final = frozenset({op.ADD, op.SUB, op.MUL, op.DIV})
 _DEFINING: Final = frozenset({op.CLOSURE, op.MOVE, op.GETUPVAL})  # the last two name its upvalues
+_SHORT_CONCATS: Final = {2: b"concat_two", 3: b"concat_three"}
 _PLAIN: Final = frozenset(
     {op.MOVE, op.LOADK, op.LOADBOOL, op.GETUPVAL, op.GETGLOBAL, op.GETTABLE, op.SETUPVAL}
     | {op.SELF, op.NOT, op.JMP, op.EQ, op.TEST, op.TESTSET, op.FORLOOP, op.CLOSE}
@@ -45,10 +49,6 @@ def instrument(function: Prototype, work: CompileWork, rules: Rules) -> int:
     _Rewriter(function, work, rules).rewrite()
     inner = [instrument(child, work, rules) for child in function.children]
     return max([len(function.code), *inner])
-
-
-def _target_of(index: int, jump_word: int) -> int:
-    return index + 1 + (jump_word >> op.WIDE_SHIFT) - op.JUMP_BIAS
 
 
 def _is_open(word: int) -> bool:
@@ -78,43 +78,41 @@ class _Rewriter:
         self._moved_parameters = 0
         self._constants: dict[bytes | int, int] = {}
         self._paid_until = 0
+        self._is_open = False  # of the latest instruction
         self._targets = {
-            _target_of(index, word)
+            target_of(index, word)
             for part in in_parts(range(len(function.code)))
             for index in part
             if (word := function.code[index]) & op.OPCODE_MASK in _JUMPS
         }
 
     def rewrite(self) -> None:
-        function = self._function
+        function, is_surveyed = self._function, self._rules.counts_memory
         code = self._move_parameters() + self._on_entry()
-        if self._rules.counts_memory and _uses_varargs(function):  # for `survey.lua`
+        if is_surveyed and _uses_varargs(function):
             code += self._call_with_varargs(b"hold")
+        before, after = leftovers.find_clearings(function.code) if is_surveyed else ({}, {})
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
-        was_open = is_operand = False
+        is_operand = False  # of the SETLIST before it, in a constructor of over 25,550 items
         for index, word in enumerate(function.code):
             starts.append(len(code))
             if index % PART_ITEMS == PART_ITEMS - 1:
                 pause_point()
-            if is_operand:  # of the SETLIST before it, in a constructor of over 25,550 items
-                code.append(word)
-                lines.append(function.lines[index])
-                is_operand = False
-                continue
+            if index in before:
+                code.append(before[index])
             opcode = word & op.OPCODE_MASK
-            is_operand = opcode == op.SETLIST and fields(word)[3] == 0
-            if opcode not in _PLAIN:
-                is_open = _is_open(word)
-                if not was_open:
-                    added = self._before_open(index) if is_open else self._before(index)
-                    self._work.spend(_ADDED_STEPS * len(added))
-                    code += added
-                was_open = is_open
-            if opcode in _JUMPS:
-                jumps.append((len(code), _target_of(index, word)))
-            code += self._replace(word)
+            if is_operand:
+                code.append(word)
+            else:
+                code += self._guards_before(index)
+                if opcode in _JUMPS:
+                    jumps.append((len(code), target_of(index, word)))
+                code += self._replace(word)
+            is_operand = not is_operand and opcode == op.SETLIST and fields(word)[3] == 0
+            if index in after:
+                code.append(after[index])
             lines += [function.lines[index]] * (len(code) - len(lines))
         starts.append(len(code))
         for place, target in jumps:
@@ -126,6 +124,19 @@ class _Rewriter:
         function.code, function.lines = code, lines
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers
+        if is_surveyed:
+            leftovers.complete(function)
+
+    def _guards_before(self, index: int) -> list[int]:
+        word = self._function.code[index]
+        if word & op.OPCODE_MASK in _PLAIN:
+            return []
+        was_open, self._is_open = self._is_open, _is_open(word)
+        if was_open:
+            return []
+        added = self._before_open(index) if self._is_open else self._before(index)
+        self._work.spend(_ADDED_STEPS * len(added))
+        return added
 
     def _move_parameters(self) -> list[int]:
         """Makes the named parameters of `function(a, b, c, ...)` the first values of `...`.
@@ -179,7 +190,9 @@ class _Rewriter:
         if opcode == op.CONCAT:
             return self._before_concat(a, b, c)
         if opcode in (op.LT, op.LE):
-            return [] if self._is_number(b) or self._is_number(c) else self._call(b"compare", b, c)
+            if self._is_number(b) or self._is_number(c):
+                return []
+            return self._unless_plain(b, self._call(b"compare", b, c))
         if opcode in _ARITHMETIC or opcode in (op.MOD, op.POW, op.UNM, op.FORPREP):
             return self._before_arithmetic(opcode, a, b, c)
         if opcode == op.LEN:  # the call is part of the price: a misleading table makes `#` linear
@@ -196,19 +209,50 @@ class _Rewriter:
             call = self._call(b"modulo" if opcode == op.MOD else b"power", b, c)
             return call + self._if_result([instruction(op.MOVE, a, self._scratch), jump(1)])
         if opcode == op.FORPREP:
-            return self._call(b"operands", a, a + 1) + self._call(b"operand", a + 2)
+            return self._check_operands(a, a + 1) + self._check_operands(a + 2)
         if opcode == op.UNM or self._is_number(c):
-            return self._call(b"operand", b)
-        return self._call(b"operands", b, c)
+            return self._check_operands(b)
+        return self._check_operands(b, c)
+
+    def _check_operands(self, *operands: int) -> list[int]:
+        if not self._rules.has_shortcuts:
+            return self._call(b"operands" if operands[1:] else b"operand", *operands)
+        return [
+            word
+            for operand in operands
+            if not self._is_number(operand)
+            for word in self._unless_plain(operand, self._call(b"operand", operand))
+        ]
+
+    def _unless_plain(self, operand: int, guard: list[int]) -> list[int]:
+        """Skips a guard for strings if the operand has no metatable, which is quick to find out."""
+        if not self._rules.has_shortcuts:
+            return guard
+        return self._call(b"metatable_of", operand) + self._if_result(guard)
 
     def _before_concat(self, result: int, first: int, last: int) -> list[int]:
         one = wide(op.LOADK, self._scratch + 1, self._constant(1))
         take = instruction(op.GETTABLE, result, self._scratch, self._scratch + 1)
-        call = self._call(b"concat", *range(first, last + 1))
+        name = b"concat"
+        if self._rules.has_shortcuts:
+            name = _SHORT_CONCATS.get(last - first + 1, name)
+        call = self._call(name, *range(first, last + 1))
+        if self._rules.counts_memory:  # the guard may call `__concat`
+            call.append(leftovers.clearing(self._scratch + 1))
         return call + self._if_result([one, take, jump(1 + len(self._after_concat(result)))])
 
     def _after_concat(self, result: int) -> list[int]:
-        return self._call(b"made", result)
+        call = self._call(b"made", result)
+        if not self._rules.has_shortcuts:
+            return call
+        size, least = self._scratch, self._scratch + 1
+        return [
+            instruction(op.LEN, size, result),
+            wide(op.LOADK, least, self._constant(HASHED_BYTES)),
+            instruction(op.LT, 1, size, least),
+            jump(len(call)),
+            *call,
+        ]
 
     def _price(self, word: int) -> int:
         """Returns the units for work that is known before the script runs."""

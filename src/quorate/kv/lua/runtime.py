@@ -1,6 +1,6 @@
 """One state of Lua with the libraries in it, and the functions that it has compiled."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from importlib import resources
 from typing import Any, Final, NoReturn
@@ -20,6 +20,7 @@ from quorate.kv.lua.conversion import (
     read_result,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
+from quorate.kv.lua.native.crossing import Crossing
 from quorate.kv.lua.native.loading import open_native
 from quorate.kv.lua.similar_strings import MAX_SAMPLED_BYTES, SimilarStrings
 from quorate.protocol.replies import Reply
@@ -131,6 +132,7 @@ class Runtime:
             b"prepare": partial(compiler.prepare, rules),
             b"finish": partial(compiler.finish, rules),
             b"call": self._bridge.call,
+            b"parts_of_call": Crossing(self._bridge.call).parts,
             b"call_in_resp": self._bridge.call_in_resp,
             b"set_resp": self._bridge.set_resp,
             b"may_call": self._bridge.may_call,
@@ -170,8 +172,8 @@ class Runtime:
         task: bytes,
         source: bytes,
         name: bytes | None,
-        keys: Sequence[bytes],
-        arguments: Sequence[bytes],
+        keys: list[bytes],
+        arguments: list[bytes],
         host: Host,
     ) -> Reply:
         """Does one of the tasks of `running.lua`."""
@@ -183,15 +185,11 @@ class Runtime:
             host.steps += compiled.steps - _FREE_COMPILE_STEPS
         budget = bridge.open(host)
         try:
-            outcome: tuple[Any, ...] = self._run(
-                task,
-                compiled.body,
-                compiled.longest_code,
-                host.max_bytes,
-                name,
-                budget + len(source) // BYTES_PER_UNIT,
-                *bridge.take_arguments(budget, keys, arguments),
-            )
+            gross_units, max_bytes = budget + len(source) // BYTES_PER_UNIT, host.max_bytes
+            values = [task, compiled.body, compiled.longest_code, max_bytes, name, gross_units]
+            bridge.add_arguments(values, budget, keys, arguments)
+            outcome: tuple[Any, ...] = self._run(*values)
+            values.clear()
         finally:
             raised = bridge.close()
         result = iter(outcome)

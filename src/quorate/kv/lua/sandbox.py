@@ -1,6 +1,5 @@
 """Runs scripts and functions. A first line `#!...` of a source is skipped."""
 
-from collections.abc import Sequence
 from typing import Any
 
 from quorate.kv.errors import CommandError
@@ -39,7 +38,7 @@ class Sandbox:
     def inspect(self, source: bytes, host: Host) -> list[Registered]:
         """Loads a library. Returns its functions, in the order of their registration."""
         host.steps += self.check(source, is_library=True)
-        found: Any = self._runtime.run(b"inspect", source, None, (), (), host)
+        found: Any = self._runtime.run(b"inspect", source, None, [], [], host)
         if isinstance(found, ErrorReply):
             raise CommandError(f"Error registering functions: {found}")
         return [
@@ -51,8 +50,8 @@ class Sandbox:
         self,
         source: bytes,
         sha: bytes,
-        keys: Sequence[bytes],
-        arguments: Sequence[bytes],
+        keys: list[bytes],
+        arguments: list[bytes],
         host: Host,
     ) -> Reply:
         return self._runtime.run(b"script", source, sha, keys, arguments, host)
@@ -61,8 +60,8 @@ class Sandbox:
         self,
         source: bytes,
         name: bytes,
-        keys: Sequence[bytes],
-        arguments: Sequence[bytes],
+        keys: list[bytes],
+        arguments: list[bytes],
         host: Host,
     ) -> Reply:
         """Calls a function of a library, by the name that `inspect` has returned."""

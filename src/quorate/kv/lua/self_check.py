@@ -51,7 +51,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "4ffe0fef"),
+        ("83b7ba46", "b7d7e1f4"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -59,7 +59,7 @@ PROBES = (
     ),
     LuaProbe(
         "numbers as text",
-        ("089d190d", "5984ac79"),
+        ("089d190d", "4bc96645"),
         """for _, n in ipairs(edges) do add(n .. '', string.format('%.3f %g', n, n)) end
            for text in string.gmatch('0x1F 1e2 .5 1,5 0x1p4 1e999 4.35 inf', '%S+') do
              add(tostring(tonumber(text)))
@@ -76,7 +76,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "08ac8356"),
+        ("91399708", "f63b6559"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -85,7 +85,7 @@ PROBES = (
     ),
     LuaProbe(
         "JSON and MessagePack",
-        ("cad7d06e", "6afe6a92"),
+        ("cad7d06e", "20e9cf73"),
         r"""local function show(value)
              if type(value) ~= 'table' then return add(tostring(value)) end
              value[20], value.new = 1, 2
@@ -112,7 +112,7 @@ PROBES = (
     ),
     LuaProbe(
         "errors and coroutines",
-        ("5901935a", "589bd8b0"),
+        ("5901935a", "6119915a"),
         """add(select(2, pcall(function() return out.missing.field end)))
            add(select(2, loadstring('x = = 1')))
            for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do
@@ -120,7 +120,7 @@ PROBES = (
            end""",
     ),
     LuaProbe(
-        "the limit on work", ("60ed767f", "f5fb33e9"), "while true do redis.call('ECHO', '') end"
+        "the limit on work", ("60ed767f", "c9b7a85d"), "while true do redis.call('ECHO', '') end"
     ),
 )
 
@@ -152,7 +152,7 @@ def compute_checksums() -> dict[str, tuple[str, ...]]:
 def _checksum(sandbox: Sandbox, probe: LuaProbe) -> str:
     host, source = _EchoHost(), f"{_EDGES}{probe.source} return out".encode()
     try:
-        outcome = repr(sandbox.run_script(source, b"probe", (), (), host))
+        outcome = repr(sandbox.run_script(source, b"probe", [], [], host))
     except CommandError as error:
         outcome = str(error)
     return hashlib.sha256(f"{outcome} {host.steps} {host.calls}".encode()).hexdigest()[:8]

@@ -194,8 +194,10 @@ class ScriptHost:
             events.add(ScriptLogged(text[:MAX_LOG_LINE_BYTES]))
 
     def _find(self, arguments: list[bytes]) -> Command | None:
-        arguments[0] = arguments[0].upper()
         command = _CALLABLE.get(arguments[0])
+        if command is None:
+            arguments[0] = arguments[0].upper()
+            command = _CALLABLE.get(arguments[0])
         return command if command is not None and command.level <= self._context.level else None
 
     def _is_forbidden(self, name: bytes) -> bool:

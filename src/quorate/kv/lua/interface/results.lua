@@ -37,8 +37,16 @@ local function write_items(list, length, kind, items, depth)
   length = tagged(list, length, kind, 0)
   local place, count = length, 0
   if kind == "array" then
-    for index, item in ipairs(items) do
-      length, count = write(list, length, item, depth), index
+    local is_plain, item = not metatable_of(items), rawget(items, 1)
+    while item ~= nil do
+      if type(item) == "string" then -- saves a call
+        length, text_bytes = length + 1, text_bytes + #item
+        list[length] = item
+      else
+        length = write(list, length, item, depth)
+      end
+      count = count + 1
+      if is_plain then item = items[count + 1] else item = rawget(items, count + 1) end
     end
   else
     for key, value in next, items do
@@ -95,6 +103,7 @@ function write(list, length, value, depth)
 end
 
 function sandbox.flatten(value)
+  if type(value) == "number" then return { value } end
   text_bytes = 0
   local list = { false } -- the slot saves most results a resize
   local bytes = write(list, 0, value, 0) * ITEM_BYTES + text_bytes

@@ -5,6 +5,8 @@ local getinfo, select = debug.getinfo, select
 local HOLD_UNITS, CODE_BYTES_PER_STEP, COPIES_OF_SOURCE = 40, 4, 6
 local FEW_FRAMES = 32
 
+if sandbox.native.reuse_blocks then sandbox.native.reuse_blocks() end
+
 -- Only frames that are still under way can pass values on, so a short stack has few of them.
 local pass_on = sandbox.guards.pass_on
 function sandbox.guards.pass_on(added)

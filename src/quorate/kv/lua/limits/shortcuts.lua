@@ -10,25 +10,23 @@ local metatable_of, rawset, select, type, unpack = debug.getmetatable, rawset, s
 
 local STRING, LINKS, MAX_UNPACKED = metatable_of(""), sandbox.LINKS, sandbox.MAX_UNPACKED
 
-function guards.operand(value)
-  local metatable = metatable_of(value)
-  if metatable and metatable == STRING then charge(20 + 2 * #value) end
-end
+guards.metatable_of = metatable_of
 
-function guards.operands(one, other)
-  local metatable = metatable_of(one)
-  if metatable and metatable == STRING then charge(20 + 2 * #one) end
-  local other_metatable = metatable_of(other)
-  if other_metatable and other_metatable == STRING then charge(20 + 2 * #other) end
+function guards.operand(value)
+  if metatable_of(value) == STRING then charge(20 + 2 * #value) end
 end
 
 local concat = guards.concat
-function guards.concat(...)
-  local count, one, other, third = select("#", ...), ...
-  if count == 2 then third = "" end
-  local are_strings = count <= 3 and metatable_of(one) == STRING and metatable_of(other) == STRING
-    and (third == "" or metatable_of(third) == STRING)
-  if not are_strings then return concat(...) end
+function guards.concat_two(one, other)
+  if metatable_of(one) ~= STRING or metatable_of(other) ~= STRING then return concat(one, other) end
+  allocate(30 + (#one + #other) / 8)
+end
+
+function guards.concat_three(one, other, third)
+  if metatable_of(one) ~= STRING or metatable_of(other) ~= STRING
+    or metatable_of(third) ~= STRING then
+    return concat(one, other, third)
+  end
   allocate(30 + (#one + #other + #third) / 8)
 end
 
