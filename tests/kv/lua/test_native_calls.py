@@ -78,7 +78,7 @@ def test_what_a_call_leaves_in_registers_is_not_counted(body):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("words", ["'ok'", "'large'", "'ok', 2^60"])
+@pytest.mark.parametrize("words", ["'ok'", "'large'", "'ok', 1e18"])
 def test_stacks_overflow_at_one_depth(words):
     replies = {b"ok": OK, b"large": b"x" * 70_000}
     for inner, first in (("pcall(nest, depth - 1)", 193), ("nest(depth - 1)", 16_374)):

@@ -159,6 +159,20 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
         assert [outcome(script, used) for script in scripts] == expected
 
 
+def test_run_that_follows_a_short_one_equals_a_first_run():
+    """It gets the coroutine of that run."""
+    script = "local n = 0 local function f() n = n + 1 f() end pcall(f) return n"
+
+    def outcome(*earlier):
+        sandbox, host = Sandbox(LEVEL_7), EchoHost()
+        for each in earlier:
+            run(each, sandbox=sandbox)
+        return run(script, host=host, sandbox=sandbox), host.steps
+
+    deep = "local function f(n) if n > 0 then f(n - 1) end end f(1000) return {'x'}"
+    assert outcome() == outcome(deep) == outcome(script) == outcome("error()")
+
+
 def test_real_work_fits():
     assert run("for i = 1, 2000 do redis.call('set', 'key:' .. i, i) end") is None
     assert len(run("return redis.call('echo', ARGV[1] .. 'x')", b"x" * MIB)) == MIB + 1

@@ -1,8 +1,7 @@
 -- Closes the libraries, and runs scripts and functions. Loaded last.
 local sandbox = ...
 local freeze, flatten, text_of = sandbox.freeze, sandbox.flatten, sandbox.text_of
-local create, resume = sandbox.create_thread or coroutine.create, coroutine.resume
-local gcinfo, select, unpack = gcinfo, select, unpack
+local gcinfo, resume, select, unpack = gcinfo, coroutine.resume, select, unpack
 
 local MAX_UNPACKED, MIN_GARBAGE_KIB, STEP_KIB = 1000, 512, 8
 
@@ -116,8 +115,7 @@ end
 local function run(task, body, longest_code, max_bytes, name, gross_units, units, ...)
   local keys, arguments = split_words(...)
   sandbox.open_budget(units)
-  -- A new coroutine has a new stack, which overflows at the same depth every time.
-  local thread = sandbox.watch(create(tasks[task]))
+  local thread = sandbox.take_thread(tasks[task])
   sandbox.run = {
     thread = thread, environment = script_environment, longest_code = longest_code, resp = 2,
     max_bytes = max_bytes, gross_units = gross_units, widest = 0, passes = 0,
@@ -126,6 +124,7 @@ local function run(task, body, longest_code, max_bytes, name, gross_units, units
   local succeeded, result = resume(thread, body, name, keys, arguments)
   if not succeeded then succeeded, result = pcall(describe, result, thread, name) end
   local left, limit = sandbox.close_budget()
+  sandbox.release_thread(thread, gross_units - left)
   sandbox.run, script_globals.KEYS, script_globals.ARGV = false, false, false
   thread, keys, arguments = nil, nil, nil
   tidy()

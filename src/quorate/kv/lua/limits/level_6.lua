@@ -37,6 +37,13 @@ function sandbox.watch(thread)
   return thread
 end
 
+-- A new coroutine has a new stack, which overflows at the same depth every time.
+function sandbox.take_thread(task)
+  return sandbox.watch(coroutine.create(task))
+end
+
+function sandbox.release_thread() end
+
 -- Makes each further instruction two units dearer.
 function sandbox.raise_price()
   period_price = period_price + 2 * PERIOD

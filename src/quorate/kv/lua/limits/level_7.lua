@@ -1,11 +1,40 @@
--- What level 7 adds to the guards and the compiler that it shares with level 6.
+-- What level 7 adds to the guards, the compiler and the runs that it shares with level 6.
 local sandbox = ...
 local getinfo, select = debug.getinfo, select
+local status, yield = coroutine.status, coroutine.yield
 
 local HOLD_UNITS, CODE_BYTES_PER_STEP, COPIES_OF_SOURCE = 40, 4, 6
 local FEW_FRAMES = 32
+local SHORT_RUN_UNITS = 30000 -- an overflow takes 16,000 calls of at least two instructions
 
 if sandbox.native.reuse_blocks then sandbox.native.reuse_blocks() end
+
+-- The coroutine of a short run serves the next run. Its stack overflows at the depth at which a new
+-- one would, because a short run cannot have made it overflow before.
+local spare, task, result
+
+local function perform(...)
+  return task(...)
+end
+
+local function serve()
+  while true do result = perform(yield(result)) end
+end
+
+-- A new coroutine runs as far as a used one has, so that both count the same instructions.
+function sandbox.take_thread(next_task)
+  local thread = spare
+  if not thread then
+    thread = sandbox.create_thread(serve)
+    coroutine.resume(thread)
+  end
+  spare, task = nil, next_task
+  return sandbox.watch(thread)
+end
+
+function sandbox.release_thread(thread, units)
+  spare, result = units < SHORT_RUN_UNITS and status(thread) == "suspended" and thread, nil
+end
 
 -- Only frames that are still under way can pass values on, so a short stack has few of them.
 local pass_on = sandbox.guards.pass_on
