@@ -60,6 +60,7 @@ def test_sanitizers_find_nothing(tmp_path):
     variables = {
         "LD_PRELOAD": subprocess.getoutput("gcc -print-file-name=libasan.so"),
         "ASAN_OPTIONS": "detect_leaks=0",  # Python frees little when it ends
+        "PYTHONMALLOC": "malloc",  # so that the use of a freed object shows
         "PYTHONPATH": str(tmp_path),
         "QUORATE_COMPILE": "1",
     }

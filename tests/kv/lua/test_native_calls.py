@@ -55,26 +55,26 @@ def test_generated_calls(count):
 @pytest.mark.parametrize(
     "body",
     [
-        "redis.call('ok', big(), big())",
-        "redis.call('nested', big())",
-        "local list = {redis.call('large', big())}",
-        "for _ in function() redis.call('ok', big()) end do end",
-        "for _ in function(_, done) return not done and redis.call('ok', big()) or nil end do end",
-        "local text = joined .. 1 .. 2 .. 3 .. 4 .. 5 .. 6 .. 7 .. 8 .. 9 .. 1 .. 2 .. 3 .. joined",
-        "('ok'):gsub('.+', redis.call)",
+        "call('ok')",
+        "call('nested')",
+        "local list = {call('large')}",
+        "for _ in function() call('ok') end do end",
+        "for _ in function() return call('ok') end do for _ = 1, 50000 do end break end",
+        "local text = joined .. " + "1 .. " * 70 + "joined",
+        "('echo'):gsub('.+', call)",
     ],
+    ids=["call", "tables", "constructor", "end of a loop", "body of a loop", "concat", "library"],
 )
 def test_what_a_call_leaves_in_registers_is_not_counted(body):
     """The frame is wide, so it covers those of the calls. Surveys are frequent at this limit."""
-    script = f"""local n = 0
-        local function big() n = n + 1 return ARGV[1] .. n end
-        local joined = setmetatable({{}}, {{__concat = function() redis.call('ok', big()) end}})
-        for i = 1, 12 do pcall(function()
-          {body} for _ = 1, 10000 + i do end
-          local {",".join("a" * 60)}
-        end) end"""
+    script = f"""local function call(name) return redis.call(name{", 1" * 30}) end
+        local joined = setmetatable({{}}, {{__concat = function() call('ok') end}})
+        for i = 1, 3 do (function()
+          {body} for _ = 1, 50000 do end
+          local {",".join("a" * 100)}
+        end)() end"""
     replies = {b"ok": OK, b"nested": [[b"y" * 900], [b"z"]], b"large": b"x" * 70_000}
-    compare(script, b"x" * 9000, replies=replies, max_bytes=120_000)
+    assert compare(script, replies=replies, max_bytes=100_000)[0] is None
 
 
 @pytest.mark.long
