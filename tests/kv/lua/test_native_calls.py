@@ -68,7 +68,7 @@ def test_generated_calls(count):
 def test_what_a_call_leaves_in_registers_is_not_counted(body):
     """The frame is wide, so it covers those of the calls. Surveys are frequent at this limit."""
     script = f"""local function call(name) return redis.call(name{", 1" * 30}) end
-        local joined = setmetatable({{}}, {{__concat = function() call('ok') end}})
+        local joined = setmetatable({{}}, {{__concat = function() call('ok') return 1 end}})
         for i = 1, 3 do (function()
           {body} for _ = 1, 50000 do end
           local {",".join("a" * 100)}
