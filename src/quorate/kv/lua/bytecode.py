@@ -38,10 +38,6 @@ def jump(distance: int) -> int:
     return wide(JMP, 0, distance + JUMP_BIAS)
 
 
-def target_of(index: int, jump_word: int) -> int:
-    return index + 1 + (jump_word >> WIDE_SHIFT) - JUMP_BIAS
-
-
 def fields(word: int) -> tuple[int, int, int, int]:
     """Returns the arguments that `instruction` takes."""
     return word & OPCODE_MASK, word >> 6 & 255, word >> 23, word >> 14 & 511
@@ -81,7 +77,7 @@ class Prototype:
             array("I", [len(self.code), *self.code]).tobytes(),
             _counted(self.constants),
             _counted([child.encode() for child in self.children]),
-            array("i", [len(self.lines), *self.lines]).tobytes(),
+            array("I", [len(self.lines), *self.lines]).tobytes(),
             _counted(variables),
             _counted(self.upvalue_names),
         )

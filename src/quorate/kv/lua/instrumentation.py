@@ -7,7 +7,6 @@ the function's own. The original instruction stays, and so do Lua's own error me
 from typing import Final
 
 from quorate.kv.lua import bytecode as op
-from quorate.kv.lua import leftovers
 from quorate.kv.lua.bytecode import (
     CompileWork,
     Prototype,
@@ -15,7 +14,6 @@ from quorate.kv.lua.bytecode import (
     fields,
     instruction,
     jump,
-    target_of,
     wide,
 )
 from quorate.kv.lua.host import Rules
@@ -51,6 +49,10 @@ def instrument(function: Prototype, work: CompileWork, rules: Rules) -> int:
     return max([len(function.code), *inner])
 
 
+def _target_of(index: int, jump_word: int) -> int:
+    return index + 1 + (jump_word >> op.WIDE_SHIFT) - op.JUMP_BIAS
+
+
 def _is_open(word: int) -> bool:
     """Returns whether it leaves any number of values, which the next instruction must take."""
     opcode, _, b, c = fields(word)
@@ -78,41 +80,43 @@ class _Rewriter:
         self._moved_parameters = 0
         self._constants: dict[bytes | int, int] = {}
         self._paid_until = 0
-        self._is_open = False  # of the latest instruction
         self._targets = {
-            target_of(index, word)
+            _target_of(index, word)
             for part in in_parts(range(len(function.code)))
             for index in part
             if (word := function.code[index]) & op.OPCODE_MASK in _JUMPS
         }
 
     def rewrite(self) -> None:
-        function, is_surveyed = self._function, self._rules.counts_memory
+        function = self._function
         code = self._move_parameters() + self._on_entry()
-        if is_surveyed and _uses_varargs(function):
+        if self._rules.counts_memory and _uses_varargs(function):  # for `survey.lua`
             code += self._call_with_varargs(b"hold")
-        before, after = leftovers.find_clearings(function.code) if is_surveyed else ({}, {})
         lines = function.lines[:1] * len(code)
         starts: list[int] = []
         jumps = []
-        is_operand = False  # of the SETLIST before it, in a constructor of over 25,550 items
+        was_open = is_operand = False
         for index, word in enumerate(function.code):
             starts.append(len(code))
             if index % PART_ITEMS == PART_ITEMS - 1:
                 pause_point()
-            if index in before:
-                code.append(before[index])
-            opcode = word & op.OPCODE_MASK
-            if is_operand:
+            if is_operand:  # of the SETLIST before it, in a constructor of over 25,550 items
                 code.append(word)
-            else:
-                code += self._guards_before(index)
-                if opcode in _JUMPS:
-                    jumps.append((len(code), target_of(index, word)))
-                code += self._replace(word)
-            is_operand = not is_operand and opcode == op.SETLIST and fields(word)[3] == 0
-            if index in after:
-                code.append(after[index])
+                lines.append(function.lines[index])
+                is_operand = False
+                continue
+            opcode = word & op.OPCODE_MASK
+            is_operand = opcode == op.SETLIST and fields(word)[3] == 0
+            if opcode not in _PLAIN:
+                is_open = _is_open(word)
+                if not was_open:
+                    added = self._before_open(index) if is_open else self._before(index)
+                    self._work.spend(_ADDED_STEPS * len(added))
+                    code += added
+                was_open = is_open
+            if opcode in _JUMPS:
+                jumps.append((len(code), _target_of(index, word)))
+            code += self._replace(word)
             lines += [function.lines[index]] * (len(code) - len(lines))
         starts.append(len(code))
         for place, target in jumps:
@@ -124,19 +128,6 @@ class _Rewriter:
         function.code, function.lines = code, lines
         function.variables = [(name, starts[a], starts[b]) for name, a, b in function.variables]
         function.registers = self._registers
-        if is_surveyed:
-            leftovers.complete(function)
-
-    def _guards_before(self, index: int) -> list[int]:
-        word = self._function.code[index]
-        if word & op.OPCODE_MASK in _PLAIN:
-            return []
-        was_open, self._is_open = self._is_open, _is_open(word)
-        if was_open:
-            return []
-        added = self._before_open(index) if self._is_open else self._before(index)
-        self._work.spend(_ADDED_STEPS * len(added))
-        return added
 
     def _move_parameters(self) -> list[int]:
         """Makes the named parameters of `function(a, b, c, ...)` the first values of `...`.
@@ -237,8 +228,6 @@ class _Rewriter:
         if self._rules.has_shortcuts:
             name = _SHORT_CONCATS.get(last - first + 1, name)
         call = self._call(name, *range(first, last + 1))
-        if self._rules.counts_memory:  # the guard may call `__concat`
-            call.append(leftovers.clearing(self._scratch + 1))
         return call + self._if_result([one, take, jump(1 + len(self._after_concat(result)))])
 
     def _after_concat(self, result: int) -> list[int]:

@@ -20,7 +20,6 @@ from quorate.kv.lua.conversion import (
     read_result,
 )
 from quorate.kv.lua.host import Host, LimitError, Rules
-from quorate.kv.lua.native.crossing import Crossing
 from quorate.kv.lua.native.loading import open_native
 from quorate.kv.lua.similar_strings import MAX_SAMPLED_BYTES, SimilarStrings
 from quorate.protocol.replies import Reply
@@ -132,7 +131,6 @@ class Runtime:
             b"prepare": partial(compiler.prepare, rules),
             b"finish": partial(compiler.finish, rules),
             b"call": self._bridge.call,
-            b"parts_of_call": Crossing(self._bridge.call).parts,
             b"call_in_resp": self._bridge.call_in_resp,
             b"set_resp": self._bridge.set_resp,
             b"may_call": self._bridge.may_call,

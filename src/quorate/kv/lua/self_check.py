@@ -51,7 +51,7 @@ class LuaProbe(NamedTuple):
 PROBES = (
     LuaProbe(
         "numbers as integers",
-        ("83b7ba46", "b7d7e1f4"),
+        ("83b7ba46", "4e553f18"),
         """for _, n in ipairs(edges) do
              add(n, redis.call('ECHO', n), string.format('%d %x %c', n, n, n), bit.tohex(n))
              add(struct.pack('>i8', n), cmsgpack.pack(n), string.sub('abc', n))
@@ -76,7 +76,7 @@ PROBES = (
     ),
     LuaProbe(
         "the order in tables",
-        ("91399708", "f63b6559"),
+        ("91399708", "3871532f"),
         """local t = {[true] = 1, [0.5] = 1, [-3] = 1, [2^40] = 1, [string.rep('long', 20)] = 1}
            for i = 1, 40 do t['key' .. i], t[i * 7 % 23] = i, i end
            for i = 1, 40, 3 do t['key' .. i], t[i] = nil, nil end
@@ -85,7 +85,7 @@ PROBES = (
     ),
     LuaProbe(
         "JSON and MessagePack",
-        ("cad7d06e", "20e9cf73"),
+        ("cad7d06e", "f2ee8d24"),
         r"""local function show(value)
              if type(value) ~= 'table' then return add(tostring(value)) end
              value[20], value.new = 1, 2
@@ -112,7 +112,7 @@ PROBES = (
     ),
     LuaProbe(
         "errors and coroutines",
-        ("5901935a", "6119915a"),
+        ("5901935a", "86bd7cf9"),
         """add(select(2, pcall(function() return out.missing.field end)))
            add(select(2, loadstring('x = = 1')))
            for n in coroutine.wrap(function() coroutine.yield(1) coroutine.yield(2) end) do
@@ -120,7 +120,7 @@ PROBES = (
            end""",
     ),
     LuaProbe(
-        "the limit on work", ("60ed767f", "c9b7a85d"), "while true do redis.call('ECHO', '') end"
+        "the limit on work", ("60ed767f", "f5fb33e9"), "while true do redis.call('ECHO', '') end"
     ),
 )
 

@@ -35,22 +35,19 @@ end
 
 -- Each 8 bytes of a string have cost about a unit or more. So no word is longer than the work so
 -- far allows, and a few words of a short run take at most 4 MB: they need not be measured.
--- `send_few` does what `send` does, and need not be a function of Python.
-local function caller(send, send_few, raises)
+local function caller(send, raises)
   return function(...)
     local left, count = units_left(), select("#", ...)
     local most_units = count * (sandbox.run.gross_units - left)
     if most_units <= UNMEASURED_UNITS and count <= MAX_STACKED_WORDS then
-      return receive(raises, send_few(left, ...))
+      return receive(raises, send(left, ...))
     end
     return receive(raises, send_measured(send, ...))
   end
 end
 
-local new_crossing = sandbox.native.new_crossing
-local call = new_crossing and new_crossing(python.parts_of_call()) or python.call
-redis.call, redis.pcall = caller(python.call, call, true), caller(python.call, call, false)
-redis.acl_check_cmd = caller(python.check_call, python.check_call, true)
+redis.call, redis.pcall = caller(python.call, true), caller(python.call, false)
+redis.acl_check_cmd = caller(python.check_call, true)
 
 local setresp = redis.setresp
 function redis.setresp(...)

@@ -7,8 +7,6 @@ local HOLD_UNITS, CODE_BYTES_PER_STEP, COPIES_OF_SOURCE = 40, 4, 6
 local FEW_FRAMES = 32
 local SHORT_RUN_UNITS = 30000 -- an overflow takes 16,000 calls of at least two instructions
 
-if sandbox.native.reuse_blocks then sandbox.native.reuse_blocks() end
-
 -- The coroutine of a short run serves the next run. Its stack overflows at the depth at which a new
 -- one would, because a short run cannot have made it overflow before.
 local spare, task, result

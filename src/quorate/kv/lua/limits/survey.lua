@@ -2,10 +2,6 @@
 --
 -- It runs only at counted points, because a collection shrinks stacks and forgets removed keys,
 -- which a script could notice. The entries of weak tables are held meanwhile.
---
--- A call leaves values behind in the unused registers of its callers, and lupa leaves other ones
--- than `native/` does. These must not count. A script's code clears them (`leftovers.py`); of the
--- libraries only named variables count, and of functions in C nothing.
 local sandbox = ...
 local python, pause = sandbox.python, sandbox.python.pause
 local getinfo, getlocal, getupvalue = debug.getinfo, debug.getlocal, debug.getupvalue
@@ -18,7 +14,6 @@ local SURVEY_UNITS, VALUE_UNITS, OBJECT_UNITS, PAUSE_UNITS = 100000, 10, 30, 300
 local LONG_STRING_UNITS, PROBE_UNITS = 150, 80
 local PAUSE_OBJECTS, SEEN_AT_ONCE = 4096, 130000
 local FEW_SLOTS, HASHED_BYTES, MAX_SIMILAR, MAX_TAIL_CALLS = 64, 32, 32, 100
-local TEMPORARY = "(*temporary)"
 
 -- What a run notes about objects. They are the keys, so the order of these tables must not matter.
 local NOTES = { "bodies", "last_keys", "links", "names", "removed", "usages", "varargs" }
@@ -158,23 +153,18 @@ local function walk(run, max_bytes)
     local frames, empty = 0, 0
     reach(run.bodies and run.bodies[thread])
     for level = 0, depth_of(thread) - 1 do
-      local frame = (empty < MAX_TAIL_CALLS or getlocal(thread, level, 1))
-        and getinfo(thread, level, "Slf")
-      local closure, index = frame and frame.func, 1
-      if closure then frames, bytes = frames + 1, bytes + FRAME_BYTES end
-      if closure and frame.what ~= "C" then
-        local in_use = frame.currentline > 0 and math.huge or -frame.currentline
-        local name, value = getlocal(thread, level, 1)
-        while name and index <= in_use do
-          if name ~= TEMPORARY or frame.source ~= "=sandbox" then reach(value) end
-          index, bytes = index + 1, bytes + ITEM_BYTES
-          name, value = getlocal(thread, level, index)
-        end
-        reach(closure)
-        reach_varargs(closure)
+      local index, name, value = 1, getlocal(thread, level, 1)
+      empty = name and 0 or empty + 1
+      while name do
+        reach(value)
+        index, bytes = index + 1, bytes + ITEM_BYTES
+        name, value = getlocal(thread, level, index)
       end
-      empty = closure and 0 or empty + 1
+      local closure = empty < MAX_TAIL_CALLS and getinfo(thread, level, "f").func
+      if closure then frames, bytes = frames + 1, bytes + FRAME_BYTES end
       units = units + (index + 1) * frames / 8
+      reach(closure)
+      reach_varargs(closure)
       if is_over then return end
     end
   end

@@ -1,6 +1,5 @@
 /* Runs a conversion as a function of Lua, and keeps its bill. */
 #include "codecs.h"
-#include "parts.h"
 
 /* Of Lua's stack: each open table needs itself, a key and a copy of that key. */
 enum { SLOTS_PER_DEPTH = 3, SPARE_SLOTS = 8 };

@@ -64,6 +64,9 @@ bool write_json(Conversion *c);
 bool read_msgpack(Conversion *c);
 bool write_msgpack(Conversion *c);
 
+/* Adds the twins to the table on top of the stack. The table `sandbox` is at index 1. */
+void add_codecs(lua_State *L);
+
 /* Sets `at` and `end` to the string `INPUT`. Lua keeps a zero byte at `end`. */
 bool open_document(Conversion *c);
 

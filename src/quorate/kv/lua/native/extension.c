@@ -4,8 +4,8 @@
 #include <dlfcn.h>
 #include <string.h>
 
+#include "codecs.h"
 #include "lua_api.h"
-#include "parts.h"
 
 #define DEFINE(result, name, parameters) result(*name) parameters;
 FOR_EACH_LUA_FUNCTION(DEFINE)
@@ -17,8 +17,6 @@ __attribute__((visibility("default"))) int open_native(lua_State *L) {
     lua_settop(L, 1);
     lua_createtable(L, 0, 0);
     add_codecs(L);
-    add_blocks(L);
-    add_crossing(L);
     return 1;
 }
 

@@ -10,7 +10,6 @@
 
 typedef struct lua_State lua_State;
 typedef int (*lua_CFunction)(lua_State *);
-typedef void *(*lua_Alloc)(void *context, void *old, size_t old_size, size_t size);
 
 enum {
     LUA_TNONE = -1,
@@ -25,22 +24,16 @@ enum {
     LUA_TTHREAD,
 };
 
-#define LUA_REGISTRYINDEX (-10000)
 #define lua_upvalueindex(position) (-10002 - (position))
 #define lua_pop(L, count) lua_settop(L, -(count) - 1)
 
 #define FOR_EACH_LUA_FUNCTION(F)                                          \
-    F(void, lua_call, (lua_State *, int arguments, int results))          \
     F(int, lua_checkstack, (lua_State *, int slots))                      \
     F(void, lua_createtable, (lua_State *, int items, int fields))        \
-    F(lua_Alloc, lua_getallocf, (lua_State *, void **context))            \
     F(void, lua_getfield, (lua_State *, int index, const char *name))     \
-    F(int, lua_getmetatable, (lua_State *, int index))                    \
-    F(int, lua_gettop, (lua_State *))                                     \
     F(void, lua_insert, (lua_State *, int index))                         \
     F(void *, lua_newuserdata, (lua_State *, size_t size))                \
     F(int, lua_next, (lua_State *, int index))                            \
-    F(size_t, lua_objlen, (lua_State *, int index))                       \
     F(void, lua_pushboolean, (lua_State *, int value))                    \
     F(void, lua_pushcclosure, (lua_State *, lua_CFunction, int upvalues)) \
     F(void, lua_pushlstring, (lua_State *, const char *, size_t size))    \
@@ -53,12 +46,9 @@ enum {
     F(void, lua_rawset, (lua_State *, int index))                         \
     F(void, lua_rawseti, (lua_State *, int index, int key))               \
     F(void, lua_replace, (lua_State *, int index))                        \
-    F(void, lua_setallocf, (lua_State *, lua_Alloc, void *context))       \
     F(void, lua_setfield, (lua_State *, int index, const char *name))     \
-    F(int, lua_setmetatable, (lua_State *, int index))                    \
     F(void, lua_settop, (lua_State *, int index))                         \
     F(int, lua_toboolean, (lua_State *, int index))                       \
-    F(lua_CFunction, lua_tocfunction, (lua_State *, int index))           \
     F(const char *, lua_tolstring, (lua_State *, int index, size_t *))    \
     F(double, lua_tonumber, (lua_State *, int index))                     \
     F(void *, lua_touserdata, (lua_State *, int index))                   \
