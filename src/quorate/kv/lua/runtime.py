@@ -187,7 +187,7 @@ class Runtime:
             values = [task, compiled.body, compiled.longest_code, max_bytes, name, gross_units]
             bridge.add_arguments(values, budget, keys, arguments)
             outcome: tuple[Any, ...] = self._run(*values)
-            values.clear()
+            values.clear()  # it may hold tables of Lua, which `_tidy` is to collect
         finally:
             raised = bridge.close()
         result = iter(outcome)

@@ -5,7 +5,7 @@ local error, insert, sethook = error, table.insert, debug.sethook
 local PERIOD, PERIOD_UNITS = 400, 500
 local CHECKPOINT_UNITS, STACK_UNITS = 50000, 4000
 local BYTES_PER_UNIT, SMALL_UNITS = 8, 8192 -- less memory is left to the next checkpoint
-local SPENT = "the budget is spent" -- `script_host.py` has the text for clients
+local SPENT = "the budget is spent" -- `scripting/host.py` has the text for clients
 
 -- The hook may interrupt a change to `left`, so all that it leads to adds to `counted` instead.
 -- The next checkpoint is due when `left` falls below `mark`.

@@ -9,8 +9,10 @@ local SHORT_RUN_UNITS = 30000 -- an overflow takes 16,000 calls of at least two 
 
 -- The coroutine of a short run serves the next run. Its stack overflows at the depth at which a new
 -- one would, because a short run cannot have made it overflow before.
+-- It shows no old values either: Lua clears the registers of a function when it calls it.
 local spare, task, result
 
+-- Reads `task` after the `yield` in `serve`, when it is that of the new run.
 local function perform(...)
   return task(...)
 end
