@@ -50,6 +50,16 @@ def test_a_budget_ends_a_run_at_one_place():
         compare(script, b'["%s"]' % (b"x" * 900), max_steps=steps)
 
 
+@pytest.mark.parametrize(
+    "call", ["cjson.encode(t)", "cjson.decode(text)", "cmsgpack.pack(t)", "cmsgpack.unpack(data)"]
+)
+def test_a_survey_at_the_end_of_a_call_counts_the_same(call):
+    script = f"""local t = {{ARGV[1], {{a = 0.1}}}}
+        local text, data = cjson.encode(t), cmsgpack.pack(t)
+        for _ = 1, 40 do {call} end"""
+    assert compare(script, b"x" * 9000, max_bytes=100_000)[0] is None
+
+
 def test_a_survey_within_a_call_leaves_one_order_of_keys():
     """A collection forgets the keys that hold nil, so it matters which are stored before it."""
     script = """local out = {}

@@ -229,7 +229,8 @@ local function read_values(data, limit, offset)
   local reads_all, values, count, at = limit == 0 and offset == 0, {}, 0, offset + 1
   if reads_all then
     local is_done, value = priced.offer(sandbox.native.read_msgpack, data)
-    if is_done then return { value, count = 1 } end
+    -- A survey counts `values`, so it has to be filled as it is without C.
+    if is_done then values[1], count, at = value, 1, #data + 1 end
   end
   while at <= #data and (reads_all or count < limit) do
     count = count + 1
