@@ -26,6 +26,8 @@ _OPEN_BLOCK: Final = _BLOCKS + MAX_ID
 _AFTER_BLOCKS: Final = b"f"
 _HEAD_BYTES: Final = 64
 """About how many bytes the head takes in a part."""
+_EMPTY_BYTES: Final = 200
+"""The computed memory that a stream has beyond other collections: mostly its first chunk's dict."""
 
 Entry = tuple[bytes, list[bytes]]
 """An id, and fields that are each followed by their value."""
@@ -94,6 +96,9 @@ class Stream(SortedRows):
 
     def __len__(self) -> int:
         return self._row_count + 1
+
+    def size_for(self, count: int, content_bytes: int) -> int:
+        return _EMPTY_BYTES + super().size_for(count, content_bytes)
 
     # ------------------------------------------------------------------ entries
 
