@@ -97,8 +97,9 @@ class Stream(SortedRows):
     def __len__(self) -> int:
         return self._row_count + 1
 
-    def size_for(self, count: int, content_bytes: int) -> int:
-        return _EMPTY_BYTES + super().size_for(count, content_bytes)
+    @property
+    def size(self) -> int:
+        return _EMPTY_BYTES + self.size_for(len(self), self.content_bytes)
 
     # ------------------------------------------------------------------ entries
 
