@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import lupa.lua51
 
-from quorate.compilation import COMPILE_VARIABLE
 from quorate.kv.errors import CommandError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.lua.native.loading import HAS_NATIVE
@@ -170,7 +169,7 @@ def check_lua() -> None:
 
 
 def _differs(reason: str) -> LuaDiffersError:
-    without_native = f", or set {COMPILE_VARIABLE}=0" if HAS_NATIVE else ""
+    without_native = ", or set QUORATE_COMPILE=0" if HAS_NATIVE else ""
     return LuaDiffersError(
         f"the Lua of lupa {lupa.__version__} on this machine would give scripts other results than "
         f"on other nodes: {reason}. Run `pip install lupa=={TESTED_LUPA}`{without_native}; if that "
