@@ -22,7 +22,7 @@ SEEDS = {
     "simulation/new_segment_lacks_log_start": 3,
     "simulation/segments_removed_too_early": 7,
     "simulation/restart_ignores_snapshot": 37,
-    "simulation/older_snapshot_installed": 2,
+    "simulation/older_snapshot_installed": 37,
     "simulation/failed_sync_repeated": 16,
     "simulation/full_disk_ignored": 3,
     "churn/two_changes_at_once": 2,
