@@ -3,7 +3,7 @@
 import logging
 
 from quorate.codec import crc32c
-from quorate.compilation import advice_on_speed
+from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachable_reason
 from quorate.node.memory_plan import MemoryPlan
@@ -71,5 +71,5 @@ def log_start(config: ServerConfig, info: NodeInfo) -> None:
         )
     for line in advice_on_speed():
         log.info(line)
-    if REASON_FOR_NO_NATIVE:
+    if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node has just given its reason
         log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)
