@@ -6,6 +6,7 @@ line when all clients have made further calls.
 
 import asyncio
 import itertools
+import logging
 import sys
 
 import redis
@@ -111,6 +112,8 @@ class SecureLoad(Workers):
 
 
 if __name__ == "__main__":
+    # Clients warn if the nodes take 2 s to start, and the caller takes any output for a failure.
+    logging.getLogger("quorate.client").setLevel(logging.ERROR)
     with SecureLoad(sys.argv[1].split(","), *sys.argv[2:]) as load:
         for _ in sys.stdin:
             load.wait_for_calls()
