@@ -6,9 +6,11 @@ from hypothesis import strategies as st
 from tests.kv.like_redis.test_strings import commands, keys, run
 from tests.kv.server import Server
 
+from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, encode_request
 from quorate.kv.old_levels.caps import MAX_BIT_BYTES, MAX_REPLY_BYTES
 from quorate.kv.old_levels.transactions import MAX_WORK
+from quorate.kv.query import Query
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 
@@ -193,3 +195,13 @@ def test_no_change_is_missed(before, key, after):
             assert server.machine.digest() == digest
     if fingerprint(server, key) != old:
         assert server.transact(watched=watched) == NULL_ARRAY
+
+
+@pytest.mark.parametrize("name", [b"WATCH", b"GET", b"TYPE"])
+def test_level_1_gives_no_index_to_watch(name):
+    """A write between such a read and the raise of the level would go unnoticed."""
+    server, query = Server(level=1), Query(INTERNAL.commands[name], [name, b"k"])
+    assert server.machine.query(query).code == "UNAVAILABLE"
+    server.level = 2
+    server.enter()
+    assert isinstance(server.machine.query(query), list)

@@ -261,11 +261,22 @@ def author(context: Context, reader: bytes, writer: bytes) -> Reply:
     return OK
 
 
+def _index_to_watch(context: Context) -> int:
+    """Returns the index after which changes make a transaction fail.
+
+    Level 1 notes no changes. A node admits such a read once its log has the entry that raises the
+    level, but further writes of level 1 may be applied before that entry.
+    """
+    if context.level < Since.LOGGED_COMMANDS:
+        raise CommandError("the read came before the feature level was raised", code="UNAVAILABLE")
+    return context.keyspace.clock.index
+
+
 @INTERNAL.command(
     "WATCH key [key ...]", "fast @transaction", "The `Watched` of each key.", keys="-"
 )
 def watch(context: Context, *keys: bytes) -> Reply:
-    index, database = context.keyspace.clock.index, context.database
+    index, database = _index_to_watch(context), context.database
     return [(index, database.size_of(key) is not None) for key in _each(keys)]
 
 
@@ -275,7 +286,7 @@ def watch(context: Context, *keys: bytes) -> Reply:
 )
 def read(context: Context, *keys: bytes) -> Reply:
     return [
-        context.keyspace.clock.index,
+        _index_to_watch(context),
         as_reply(context, strings_in(context, keys, is_strict=True)),
     ]
 
@@ -285,7 +296,7 @@ def read(context: Context, *keys: bytes) -> Reply:
     "TYPE key [key ...]", "readonly fast @keyspace", "The last index, and types.", keys="-"
 )
 def types(context: Context, *keys: bytes) -> Reply:
-    return [context.keyspace.clock.index, [_type(context, key) for key in _each(keys)]]
+    return [_index_to_watch(context), [_type(context, key) for key in _each(keys)]]
 
 
 def _type(context: Context, key: bytes) -> str:
