@@ -120,7 +120,7 @@ def test_a_read_on_a_spare_does_not_wait():
 
 
 def slow_follower_with_clients(kind, *, slower_us):
-    """Returns a cluster whose node 3 has clients, and has answered later than node 2."""
+    """Returns a cluster in which node 3 has clients, and has answered later than node 2."""
     cluster = serving()
     cluster.advance(DELAY_US)
     if kind == "readers":
