@@ -217,6 +217,9 @@ class Server(SimulatedServer):
     def schedule_turn(self):
         self.has_input = True
 
+    def message_received(self, _message):
+        self.schedule_turn()
+
     def schedule_alarm(self):
         """Does nothing: the cluster asks each node for its deadline."""
 

@@ -7,7 +7,8 @@ simulator (`timing`), after a charged time in the lab, and by hand in the tests 
 2. If they have left a `write`: `append`, then `sync`.
 3. For the first of the `jobs` that they have left: `run_job`, then `report_job`.
 
-A turn is due after each event, each `sync` and each `report_job`.
+A turn is due after each event, each `sync` and each `report_job`, unless a follower postpones it
+(`server.postponer`).
 """
 
 from collections import deque

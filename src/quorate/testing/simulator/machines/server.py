@@ -408,7 +408,7 @@ class SimulatedServer:
         if isinstance(message, InstallSnapshot):
             self.disk.record.offered(sender, message)
         if node.replica.receive(sender, message, self.clock.now):
-            timing.schedule_turn()
+            timing.message_received(message)
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
         self.feed(lambda node: node.replica.link_changed(peer, up=up, now=self.clock.now))

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from quorate.raft.messages import PeerMessage
+from quorate.server.postponer import Postponer
 from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import WriteChunk, WritePart
 from quorate.testing.simulator.machines.driver import MemoryDriver
@@ -28,6 +30,9 @@ class Timing(Protocol):
 
     def schedule_turn(self) -> None:
         """Schedules a turn, because an event has changed the node."""
+
+    def message_received(self, message: PeerMessage) -> None:
+        """Schedules the work that another server's message has caused."""
 
     def schedule_alarm(self) -> None:
         """Schedules the driver's alarm, or does so again because the clock has changed."""
@@ -67,7 +72,10 @@ class DrawnTiming:
         self._turn_us = turn_us
         self._slice_us = slice_us
         self._turn_ended = turn_ended
+        # It is not told of clients' data: a pause for them would leave few turns to postpone.
+        self._postponer = Postponer(driver.node.raft)
         self._is_turn_due = False
+        self._is_turn_postponed = False
         self._is_batching = False
         self._is_syncing = False
         self._is_cleaning = False
@@ -81,17 +89,29 @@ class DrawnTiming:
             delay_us = self._turn_us + self._slice_us * self._driver.node.replica.jobs.is_busy
             self._process.after(delay_us, self._run_turn)
 
-    def _run_turn(self) -> None:
-        self._is_turn_due = False
+    def message_received(self, message: PeerMessage) -> None:
+        if self._is_turn_due or not self._postponer.may_postpone([message], self._clock.now):
+            self.schedule_turn()
+        else:
+            self._is_turn_postponed = True
+            self._run_urgent()
+
+    def _run_urgent(self) -> None:
         while self._driver.run_urgent():
             self._begin_job()
             self._begin_write()
+
+    def _run_turn(self) -> None:
+        self._is_turn_due = self._is_turn_postponed = False
+        self._run_urgent()
         self._is_batching = not self._is_batching and self._rng.random() < _BATCHING
         self._driver.run_turn(submits=not self._is_batching)
         self._begin_job()
         self._begin_write()
         if self._is_batching:
             self.schedule_turn()
+        now, replica = self._clock.now, self._driver.node.replica
+        self._postponer.turn_ended(now, now, awaits_commits=replica.awaits_commits)
         self._turn_ended()
         if self._driver.advance_alarm():
             self.schedule_alarm()
@@ -120,7 +140,10 @@ class DrawnTiming:
         if self._driver.store.has_dead_segments and not self._is_cleaning:
             self._is_cleaning = True
             self._process.after(self._draw_sync_time(), self._clean)
-        self.schedule_turn()
+        if self._is_turn_postponed:  # as in production after a quick sync
+            self._run_urgent()
+        else:
+            self.schedule_turn()
 
     def _clean(self) -> None:
         self._is_cleaning = False
