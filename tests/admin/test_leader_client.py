@@ -88,6 +88,20 @@ async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
 
 
 @stepped
+@pytest.mark.parametrize(
+    ("timeout_s", "message"), [(1, "nothing was changed"), (20, "no leader found")]
+)
+async def test_a_wait_blames_the_leader_only_if_it_had_time_to_answer(timeout_s, message):
+    async with fake_servers(1) as (server,):
+        let_lead([server], server)
+        client = LeaderClient([server.address], timeout_s=timeout_s)
+        await in_quick_time(client.status())
+        server.statuses = []
+        with pytest.raises(CommandFailure, match=message):
+            await in_quick_time(client.status_after_pause("nothing was changed"))
+
+
+@stepped
 @pytest.mark.parametrize("hangs_at_the_order", [False, True])
 async def test_the_timeout_is_kept(hangs_at_the_order):
     began = asyncio.get_running_loop().time()

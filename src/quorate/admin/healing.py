@@ -140,8 +140,11 @@ async def _check_supports_order(leader: LeaderClient, server: str, found: NodeSt
 
 async def _wait_for_others(leader: LeaderClient, node: int) -> None:
     """Waits until the cluster can do without the node, and has a leader that it can trust."""
-    while reason := _why_needed(await leader.status(), node):
-        await leader.pause(f"nothing was changed, because {reason}", ExitStatus.NOT_EXECUTED)
+    cluster = await leader.status()
+    while reason := _why_needed(cluster, node):
+        cluster = await leader.status_after_pause(
+            f"nothing was changed, because {reason}", ExitStatus.NOT_EXECUTED
+        )
 
 
 def _why_needed(cluster: NodeStatus, node: int) -> str:

@@ -83,12 +83,7 @@ class LeaderClient:
         Raises:
             CommandFailure: there is no leader in time, or the nodes belong to several clusters.
         """
-        while True:
-            statuses = await self._statuses()
-            self._learn_servers(statuses)  # this leader may fail before the next call
-            leader = leader_among(statuses)
-            if leader is not None:
-                return leader
+        while (leader := await self._find_leader()) is None:
             if timeout_message:
                 await self.pause(timeout_message, ExitStatus.OUTCOME_UNKNOWN)
             else:
@@ -96,6 +91,22 @@ class LeaderClient:
                 await self.pause(
                     self._unreachable_leader or f"{missing}: run `quorate explain` to find out why"
                 )
+        return leader
+
+    async def status_after_pause(
+        self, timeout_message: str, status: ExitStatus = ExitStatus.FAILED
+    ) -> NodeStatus:
+        """Returns the leader's next status to a caller that waits for a change in it.
+
+        Just before the deadline a leader has hardly any time to answer. Its silence then does not
+        show that it is gone, so the failure has the caller's message and exit status.
+        """
+        await self.pause(timeout_message, status)
+        if self._remaining_s >= _ANSWER_TIMEOUT_S:
+            return await self.status()
+        while (leader := await self._find_leader()) is None:
+            await self.pause(timeout_message, status)
+        return leader
 
     async def read_status_of(self, server: str) -> NodeStatus:
         """Returns the status of one node.
@@ -119,6 +130,11 @@ class LeaderClient:
             raise CommandFailure(with_advice(error)) from error
         except NoAnswerError:
             return None
+
+    async def _find_leader(self) -> NodeStatus | None:
+        statuses = await self._statuses()
+        self._learn_servers(statuses)  # this leader may fail before the next call
+        return leader_among(statuses)
 
     async def _statuses(self) -> list[NodeStatus]:
         """Asks the last known leader; if it no longer leads, asks all known nodes.

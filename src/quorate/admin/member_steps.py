@@ -78,8 +78,9 @@ async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatu
     """
     now = asyncio.get_running_loop().time
     deadline = now() + _RESTART_GRACE_S
-    while now() < deadline and not is_ready(await leader.status()):
-        await leader.pause(
+    status = await leader.status()
+    while now() < deadline and not is_ready(status):
+        status = await leader.status_after_pause(
             "the other nodes do not answer the leader: run `quorate explain` to find out why"
         )
 
@@ -128,8 +129,8 @@ async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
     answer = None
     if present is not None and present.client_address:
         answer = await leader.status_of(present.client_address)
+    status = await leader.status()
     while True:
-        status = await leader.status()
         former = member_of(status, new.id)
         if former is None or former.data_id == new.data_id:
             return
@@ -144,7 +145,7 @@ async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
                 f"{new.client_address} with another --id and an empty data directory"
             )
         before = status
-        await leader.pause(
+        status = await leader.status_after_pause(
             f"cannot tell whether the old member {new.id} is running. Try again, or use --force if "
             "you know that it has stopped"
         )

@@ -110,8 +110,8 @@ def _effects(by_ms: int, level: int) -> dict[str, str]:
 
 
 async def _status_with_date(leader: LeaderClient) -> NodeStatus:
+    status = await leader.status()
     while True:
-        status = await leader.status()
         if not status.clocks:
             raise CommandFailure(
                 f"node {status.id} leads, and its release does not tell the date: upgrade the "
@@ -119,7 +119,9 @@ async def _status_with_date(leader: LeaderClient) -> NodeStatus:
             )
         if status.date_ms is not None or (status.level < Since.DATES and not status.is_replaying):
             return status
-        await leader.pause("the leader has not applied its log yet", ExitStatus.NOT_EXECUTED)
+        status = await leader.status_after_pause(
+            "the leader has not applied its log yet", ExitStatus.NOT_EXECUTED
+        )
 
 
 def _show(status: NodeStatus, date_ms: int) -> None:
