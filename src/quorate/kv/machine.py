@@ -93,6 +93,10 @@ class KeyValueMachine:
         """See `LeveledMachine`."""
         return self._writes.is_entry_spent
 
+    def set_origin(self, date_ms: int) -> None:
+        """See `LeveledMachine`."""
+        self._keyspace.clock.origin_ms = date_ms
+
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
         """See `LeveledMachine`."""
         self._keyspace.clock.shift_ms = shift_ms

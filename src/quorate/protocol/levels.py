@@ -91,3 +91,5 @@ class Since:
     """Nodes compare their contents at entries of the log."""
     CLUSTER_IDENTITY: Final = 7
     """Every cluster has an identity, and every node knows it."""
+    TOKENS: Final = 7
+    """Fencing tokens, which keep growing in a restored cluster, and cluster time for scripts."""

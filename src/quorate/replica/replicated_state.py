@@ -309,8 +309,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return hashlib.sha256(_encoder.encode(parts)).digest()
 
     def _set_calendar(self, calendar: Calendar) -> None:
-        if self._leveled is not None and calendar.corrected_index != self.calendar.corrected_index:
-            self._leveled.shift_dates(calendar.shift_ms, index=calendar.corrected_index)
+        if self._leveled is not None:
+            self._leveled.set_origin(calendar.stored_offset_ms)
+            if calendar.corrected_index != self.calendar.corrected_index:
+                self._leveled.shift_dates(calendar.shift_ms, index=calendar.corrected_index)
         self.calendar = calendar
 
     def _enter(self, index: int) -> None:

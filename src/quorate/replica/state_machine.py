@@ -45,6 +45,10 @@ class LeveledMachine(Protocol):
         """
         ...
 
+    def set_origin(self, date_ms: int) -> None:
+        """Sets how far stored dates are ahead of cluster time, from the next entry on."""
+        ...
+
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
         """Sets how far shown dates are ahead of stored ones, from the entry at `index` on."""
         ...

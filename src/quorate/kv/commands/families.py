@@ -12,6 +12,7 @@ from quorate.kv.commands.geo.searches import GEO_SEARCHES
 from quorate.kv.commands.hashes import HASHES
 from quorate.kv.commands.inspection import INSPECTION
 from quorate.kv.commands.keys import KEYS
+from quorate.kv.commands.leases import LEASES
 from quorate.kv.commands.list_search import LIST_SEARCH
 from quorate.kv.commands.lists import LISTS
 from quorate.kv.commands.messages import MESSAGES
@@ -71,6 +72,7 @@ DATA_FAMILIES = (
     RESTORING,
     STREAM_LOADING,
     INSPECTION,
+    LEASES,
     MESSAGES,
 )
 DATA_COMMANDS: dict[bytes, Command] = {

@@ -24,16 +24,18 @@ class Clock:
         index: the index of the entry being applied; 0 at level 1.
         now_ms: the time of the entry being applied.
         next_ms: no key expires before it; `NEVER` if none does.
+        origin_ms: this time minus cluster time. It grows when an outage is made up for.
         shift_ms: the Unix time that clients see, minus this time.
         shifted_index: the index of the entry that has set `shift_ms`; 0 if none has.
     """
 
-    __slots__ = ("index", "next_ms", "now_ms", "shift_ms", "shifted_index")
+    __slots__ = ("index", "next_ms", "now_ms", "origin_ms", "shift_ms", "shifted_index")
 
     def __init__(self) -> None:
         self.index = 0
         self.now_ms = 0
         self.next_ms = NEVER
+        self.origin_ms = 0
         self.shift_ms = 0
         self.shifted_index = 0
 

@@ -16,6 +16,7 @@ from quorate.kv.data.publisher import Publisher
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.subscriber_counts import SubscriberCounts
+from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.values import Changes
 from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError
 from quorate.kv.work import STEPS_PER_MS
@@ -73,6 +74,7 @@ class Keyspace:
         clock: the time by which keys expire.
         databases: by number.
         scripts: the scripts and the libraries of functions.
+        tokens: issues fencing tokens.
         subscribers: how many each node has.
         events: what the node has yet to take; no part of the replicated state.
         publisher: publishes messages.
@@ -103,6 +105,7 @@ class Keyspace:
         self.tolerated_bytes = self.refused_bytes = 0
         self.clock = Clock()
         self.scripts = ScriptStore()
+        self.tokens = Tokens()
         self.must_undo = False
         self._ledger = Ledger()
         self.subscribers = SubscriberCounts(self._ledger)
@@ -114,7 +117,7 @@ class Keyspace:
         self.databases: list[Database] = []
         self.notifier = Notifier(self.publisher, self.events, self.databases)
         self._recordings = 0
-        self._old_size = 0
+        self._old_size = self._old_token = 0
         self._old_next_ms = NEVER
         self._recorded_drops: list[Database] = []
         self._old_databases: list[tuple[Database, Changes]] = []
@@ -242,6 +245,7 @@ class Keyspace:
         if self._recordings == 1:
             self._journal.is_open = True
             self._old_size, self._old_next_ms = self._ledger.size, self.clock.next_ms
+            self._old_token = self.tokens.last
 
     def _record_databases(self) -> None:
         if self._journal.is_open and not self._old_databases:
@@ -258,6 +262,7 @@ class Keyspace:
             self.databases[number], database.changes = database, changes
         self._recorded_drops.clear()
         self._ledger.size, self.clock.next_ms = self._old_size, self._old_next_ms
+        self.tokens.last = self._old_token
 
     def end_recording(self) -> None:
         self._recordings -= 1

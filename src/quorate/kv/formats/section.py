@@ -1,6 +1,6 @@
 """The format of one section of a snapshot of a keyspace, from level 2 on."""
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -47,6 +47,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         settings: the other settings, in a section of their own, if they differ from the defaults.
         subscribers: a part of the table of subscribers, in a section of its own.
         marks: a part of the marks, each in a section of its own behind the settings.
+        last_token: in a section of its own, if it is not 0.
     """
 
     max_value_bytes: int
@@ -60,6 +61,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     settings: ClusterSettings | None = None
     subscribers: SavedRows | None = None
     marks: MarksPart | None = None
+    last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 _decoder = msgspec.msgpack.Decoder(Section)

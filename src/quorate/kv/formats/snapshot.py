@@ -66,7 +66,9 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         scripts=keyspace.scripts.saved(),
         subscribers=saved_rows(keyspace),
     )
-    return chain(rest, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
+    last_token = keyspace.tokens.last
+    of_token = [_encoder.encode(Section(*head, 0, [], last_token=last_token))] if last_token else []
+    return chain(rest, of_token, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
 def _sections_without_keys(
@@ -161,6 +163,13 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             database.restore_part(key, kind_of(value), value, deadline_ms or None)
         except (ValueError, OverflowError) as error:
             raise MalformedError(f"not a part of a collection: {error}") from error
+    if contents.changes is not None:
+        database.changes = contents.changes
+    _restore_all_but_keys(contents, keyspace)
+    return contents.users
+
+
+def _restore_all_but_keys(contents: Section, keyspace: Keyspace) -> None:
     if contents.max_memory:
         keyspace.configure(replace(keyspace.settings, max_memory=contents.max_memory))
     if contents.settings is not None:
@@ -174,9 +183,8 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
         keyspace.scripts.restore(contents.script)
     if contents.subscribers is not None:
         restore_rows(contents.subscribers, keyspace)
-    if contents.changes is not None:
-        database.changes = contents.changes
-    return contents.users
+    if contents.last_token:
+        keyspace.tokens.last = contents.last_token
 
 
 def _restore_string_part(database: Database, key: bytes, part: list[Any], deadline_ms: int) -> None:
@@ -205,6 +213,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(script))
     for rows in saved_rows(keyspace):
         checksum.update(_encoder.encode(rows))
+    if keyspace.tokens.last:
+        checksum.update(_encoder.encode(keyspace.tokens.last))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))

@@ -1,0 +1,27 @@
+"""Fencing tokens: numbers that only grow, even if the cluster is restored from older data.
+
+A counter alone would go back with a restore, and the date alone with a correction. So a token is
+the greater of the last token plus 1 and the date in microseconds. No cluster issues a million
+tokens a second, so tokens are ahead of the real time only if the date once was.
+"""
+
+from typing import Final
+
+MAX_LEAST_TOKEN: Final = 10**18
+"""No date and no operator raises tokens beyond this, so they always fit a signed 64-bit integer."""
+
+
+class Tokens:
+    """Issues the tokens of a cluster.
+
+    Attributes:
+        last: no token so far was greater; 0 at first. It is part of the replicated state.
+    """
+
+    def __init__(self) -> None:
+        self.last = 0
+
+    def take(self, date_ms: int) -> int:
+        """Returns the next token, at the Unix time that clients see."""
+        self.last = max(self.last + 1, min(date_ms * 1000, MAX_LEAST_TOKEN))
+        return self.last
