@@ -140,6 +140,7 @@ class KeyValueMachine:
             and self._user_table.trusts_anonymous
             and not keyspace.is_full
             and not keyspace.notifier.reports_sets
+            and not (keyspace.has_feeds and keyspace.feeds.table.concerns(write.key))
             and len(write.value) <= keyspace.max_value_bytes
         ):
             # A shortcut for the most frequent write, which fits into the margin of `maxmemory`.

@@ -111,7 +111,7 @@ class Execution:
             raise CommandError(
                 f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
             )
-        if command.is_write:
+        if command.writes(arguments):
             context.check_memory(may_add_data=command.may_add_data)
         return reply
 

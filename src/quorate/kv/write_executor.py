@@ -183,12 +183,12 @@ class WriteExecutor:
         return encode_reply(reply, cuts_arrays=level >= Since.REPLY_PARTS)
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
-        """Whether a short write can reach no limit and publishes no event; if so, counts it."""
+        """Whether a short write can reach no limit and reports no event; if so, counts it."""
         if self._context.level < Since.WORK_CEILING:
             return not self._keyspace.max_memory
         if size > _FEW_KEYS_BYTES or isinstance(write, Append) or self._keyspace.is_full:
             return False
-        if self._keyspace.notifier.classes or self._keyspace.evicts:
+        if self._keyspace.notifier.is_active or self._keyspace.evicts:
             return False
         self._context.steps = COMMAND_STEPS + size // _BYTES_PER_STEP_OF_FEW_KEYS
         return True

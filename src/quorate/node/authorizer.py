@@ -155,7 +155,7 @@ class Authorizer:
         return True
 
     def _is_write(self, command: Definition, arguments: Arguments) -> bool:
-        if command.is_write or "write" in command.flags:
+        if command.writes(arguments) or "write" in command.flags:
             return True
         is_write = admission_of(command).is_write
         return is_write is not None and is_write(arguments, self._parser.level)

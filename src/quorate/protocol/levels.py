@@ -93,3 +93,5 @@ class Since:
     """Every cluster has an identity, and every node knows it."""
     TOKENS: Final = 7
     """Fencing tokens, which keep growing in a restored cluster, and cluster time for scripts."""
+    FEEDS: Final = 7
+    """Change feeds: the machine appends each change below a prefix to a stream."""

@@ -1,7 +1,8 @@
 """The keys, libraries and scripts in a snapshot, as records, without restoring the whole of it.
 
 One section is in memory at a time, one whole hash (the deadlines of its fields follow all its
-fields), or the groups of one stream. Users, sessions and `maxmemory` are skipped.
+fields), or the groups of one stream. Users, sessions, `maxmemory` and feeds with their streams
+are skipped: the ids of a feed mean nothing in another cluster.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -93,6 +94,7 @@ def _unreadable(reason: str) -> SourceError:
 
 def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
     is_whole = False
+    feed_streams: set[bytes] = set()
     for number, data in enumerate(filter(None, sections), start=1):
         state = _state_decoder.decode(data)
         if is_whole or state.number != number:
@@ -103,7 +105,7 @@ def _items(sections: Iterator[bytes]) -> Iterator[Record | _Part]:
             if state.head.level < Since.LOGGED_COMMANDS:
                 yield from _level1_items(section)
             else:
-                yield from _section_items(section, state.head.date_shift_ms)
+                yield from _section_items(section, state.head.date_shift_ms, feed_streams)
         is_whole = state.is_last
     if not is_whole:
         raise SourceError("the snapshot ends too early: take another one")
@@ -117,14 +119,18 @@ def _level1_items(section: bytes) -> Iterator[Record]:
         yield StringRecord(database=0, key=key, value=value)
 
 
-def _section_items(data: bytes, shift_ms: int) -> Iterator[Record | _Part]:
+def _section_items(
+    data: bytes, shift_ms: int, feed_streams: set[bytes]
+) -> Iterator[Record | _Part]:
+    """Adds the section's feeds to `feed_streams`, and leaves out the keys in that set."""
     section = _section_decoder.decode(data)
+    feed_streams.update(feed.stream for feed in section.feeds or ())
     if section.script is not None:
         kind = LibraryRecord if isinstance(section.script, Library) else ScriptRecord
         yield kind(section.script.source)
     database = section.database
     for key, value, deadline_ms in section.items:
-        if 0 < deadline_ms <= section.time_ms:
+        if 0 < deadline_ms <= section.time_ms or key in feed_streams:
             continue
         date_ms = shifted(deadline_ms, shift_ms) if deadline_ms else None
         if isinstance(value, bytes):

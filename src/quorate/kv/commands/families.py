@@ -24,6 +24,7 @@ from quorate.kv.commands.sorted_sets.basic import SORTED_SETS
 from quorate.kv.commands.sorted_sets.ranges import SORTED_RANGES
 from quorate.kv.commands.sorted_sets.removal import SORTED_REMOVAL
 from quorate.kv.commands.streams.entries import STREAM_ENTRIES
+from quorate.kv.commands.streams.feeds import FEEDS
 from quorate.kv.commands.streams.groups import STREAM_GROUPS
 from quorate.kv.commands.streams.info import STREAM_INFO
 from quorate.kv.commands.streams.pending import STREAM_PENDING
@@ -73,6 +74,7 @@ DATA_FAMILIES = (
     STREAM_LOADING,
     INSPECTION,
     LEASES,
+    FEEDS,
     MESSAGES,
 )
 DATA_COMMANDS: dict[bytes, Command] = {

@@ -21,6 +21,7 @@ from quorate.kv.commands.strings.basic import (
     strings_in,
 )
 from quorate.kv.data.database import Database
+from quorate.kv.data.feeds.streams import APPEND_STEPS
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.data.notifier import EventClass
@@ -150,7 +151,7 @@ def _rename(context: Context, key: bytes, newkey: bytes) -> None:
 
 def _report_replacement(context: Context, database: Database, key: bytes) -> None:
     """As in Redis, a key that `RENAME` or `COPY` is about to replace counts as new."""
-    if context.keyspace.notifier.classes and database.size_of(key) is not None:
+    if context.keyspace.notifier.is_active and database.size_of(key) is not None:
         context.notify(EventClass.NEW, b"new", key, database)
 
 
@@ -399,14 +400,19 @@ def randomkey(context: Context) -> Reply:
     return context.database.random_key(context.random().below)
 
 
+def _steps_for_feeds(context: Context) -> int:
+    """Returns what a flush or swap pays to move the streams of the feeds and to append to them."""
+    return (_RENAME_STEPS + 2 * APPEND_STEPS) * len(context.keyspace.feeds.table.by_stream)
+
+
 @KEYS.command(
     "FLUSHALL [ASYNC | SYNC]",
     "write @dangerous",
-    "Removes all keys of all databases. Answers OK.",
+    "Removes all keys of all databases, except the streams of feeds. Answers OK.",
     level=2,
 )
 def flushall(context: Context) -> Reply:
-    context.spend(3 * _CLEAR_STEPS)
+    context.spend(3 * _CLEAR_STEPS + _steps_for_feeds(context))
     context.keyspace.clear(changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH)
     return OK
 
@@ -414,11 +420,11 @@ def flushall(context: Context) -> Reply:
 @KEYS.command(
     "FLUSHDB [ASYNC | SYNC]",
     "write @dangerous",
-    "Removes all keys of the database. Answers OK.",
+    "Removes all keys of the database, except the streams of feeds. Answers OK.",
     level=2,
 )
 def flushdb(context: Context) -> Reply:
-    context.spend(_CLEAR_STEPS)
+    context.spend(_CLEAR_STEPS + _steps_for_feeds(context))
     context.keyspace.clear(
         context.database, changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH
     )
@@ -440,7 +446,7 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
             raise CommandError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
         raise CommandError("DB index is out of range")
-    context.spend(_RENAME_STEPS)
+    context.spend(_RENAME_STEPS + _steps_for_feeds(context))
     one, other = (context.keyspace.databases[number] for number in numbers)
     changes_nothing = one is other or not (one.size or other.size)
     if context.level < Since.WATCHES_SURVIVE_FLUSH or not changes_nothing:

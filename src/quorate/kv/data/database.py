@@ -154,7 +154,7 @@ class Database:
             value = self._records().add_replacement(key, value, self.changes)
         self._note_index(key)
         self._events.key_changed(key)
-        if self._notifier.classes:
+        if self._notifier.is_active:
             self._report_if_new(key, value)
         if type(value) is not bytes or deadline_ms is not None:
             self._replace(key, self._values.get(key), value, deadline_ms)
@@ -183,7 +183,7 @@ class Database:
             return
         self._note_index(key)
         self._events.key_changed(key)
-        if self._notifier.classes:
+        if self._notifier.is_active:
             self._report_if_new(key, value)
         old = self._values.get(key)
         if type(old) is Expiring and (old.value is value or self._exists(old)):

@@ -7,6 +7,8 @@ from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.database import Database
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.events import SettingsChanged
+from quorate.kv.data.feeds.streams import ALL_DATABASES, FeedStreams
+from quorate.kv.data.feeds.table import NO_FEEDS, FeedTable
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.ledger import Ledger
@@ -78,7 +80,9 @@ class Keyspace:
         subscribers: how many each node has.
         events: what the node has yet to take; no part of the replicated state.
         publisher: publishes messages.
-        notifier: publishes key-space events.
+        notifier: publishes key-space events, and passes them to the feeds.
+        feeds: the change feeds.
+        has_feeds: whether there are any; read-only.
         settings: the settings of the cluster; only `configure` changes them.
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
         max_work_ms: a copy of that setting; read-only.
@@ -116,6 +120,9 @@ class Keyspace:
         self.publisher = Publisher(self.subscribers, self.events)
         self.databases: list[Database] = []
         self.notifier = Notifier(self.publisher, self.events, self.databases)
+        self.feeds = FeedStreams(self.databases, self.clock, self.tokens, self.events)
+        self.has_feeds = False
+        self._old_feeds = NO_FEEDS
         self._recordings = 0
         self._old_size = self._old_token = 0
         self._old_next_ms = NEVER
@@ -140,12 +147,18 @@ class Keyspace:
             self.resume_key_events()
             self.events.add(SettingsChanged(settings))
 
+    def set_feeds(self, table: FeedTable) -> None:
+        """Replaces the feeds. Each needs its stream in database 0 before the next change."""
+        self.feeds.table, self.has_feeds = table, bool(table.by_stream)
+        self.resume_key_events()
+
     def suspend_key_events(self) -> None:
-        """Publishes no key-space events for now: a key that a snapshot restores is not new."""
-        self.notifier.configure(0, 0)
+        """Reports no key-space events for now: a key that a snapshot restores is not new."""
+        self.notifier.configure(0, 0, None)
 
     def resume_key_events(self) -> None:
-        self.notifier.configure(self.settings.key_events, self.max_work_ms * STEPS_PER_MS)
+        feeds = self.feeds if self.has_feeds else None
+        self.notifier.configure(self.settings.key_events, self.max_work_ms * STEPS_PER_MS, feeds)
 
     @property
     def size(self) -> int:
@@ -199,38 +212,54 @@ class Keyspace:
         return CommandError(f"string exceeds maximum allowed size ({limit} bytes)")
 
     def swap(self, one: int, other: int) -> None:
-        """Swaps two databases."""
+        """Swaps two databases. The streams of the feeds stay in database 0."""
         self._record_databases()
-        databases = self.databases
+        databases, first = self.databases, self.databases[0]
         databases[one], databases[other] = databases[other], databases[one]
         databases[one].note_change_of_all()
         databases[other].note_change_of_all()
+        self.feeds.move_from(first)
+        self.feeds.record_in_all(b"swapdb", one)
+        self.feeds.record_in_all(b"swapdb", other)
         self.events.all_keys_changed()
 
     def clear(self, only: Database | None = None, *, changes_all: bool = True) -> None:
         """Removes all keys, or those of one database. `free` frees their memory later.
 
+        The streams of the feeds stay, so that their readers learn of it.
+
         Unless `changes_all`, the record of changes stays as it is. A transaction still notices that
         a watched key is gone, and that one was set and removed since.
         """
         self._record_databases()
+        if only is None:
+            self.feeds.record_in_all(b"flushall", ALL_DATABASES)
+        else:
+            self.feeds.record_in_all(b"flushdb", self.databases.index(only))
         for number, database in enumerate(self.databases):
             if only not in (None, database):
                 continue
             if not database.is_unused:
-                self._ledger.size -= database.size
-                if self._journal.is_open:
-                    self._recorded_drops.append(database)
-                    self._journal.kept_bytes += _DATABASE_BYTES + database.size
-                else:
-                    self._drop(database)
                 self.databases[number] = self._new_database()
             if changes_all:
                 self.databases[number].note_change_of_all()
             else:
                 self.databases[number].changes = database.changes
+            if number == 0:
+                self.feeds.move_from(database)
+            if database is not self.databases[number]:
+                self._drop_or_keep(database)
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
         self.events.all_keys_changed()
+
+    def _drop_or_keep(self, database: Database) -> None:
+        """Drops a replaced database, or keeps it for `undo`."""
+        self._ledger.size -= database.size
+        if self._journal.is_open:
+            self._recorded_drops.append(database)
+            self._journal.kept_bytes += _DATABASE_BYTES + database.size
+        else:
+            self._drop(database)
 
     def _drop(self, database: Database) -> None:
         self._dropped.append(database)
@@ -245,7 +274,7 @@ class Keyspace:
         if self._recordings == 1:
             self._journal.is_open = True
             self._old_size, self._old_next_ms = self._ledger.size, self.clock.next_ms
-            self._old_token = self.tokens.last
+            self._old_token, self._old_feeds = self.tokens.last, self.feeds.table
 
     def _record_databases(self) -> None:
         if self._journal.is_open and not self._old_databases:
@@ -263,6 +292,7 @@ class Keyspace:
         self._recorded_drops.clear()
         self._ledger.size, self.clock.next_ms = self._old_size, self._old_next_ms
         self.tokens.last = self._old_token
+        self.set_feeds(self._old_feeds)
 
     def end_recording(self) -> None:
         self._recordings -= 1
@@ -284,6 +314,7 @@ class Keyspace:
         """Leaves all data to `free`, also if a recording was cancelled at any point."""
         self._recordings = 1
         self.end_recording()
+        self.set_feeds(NO_FEEDS)
         self.clear()
 
     @property

@@ -1,12 +1,14 @@
 """Key-space events: each change of a key is named as Redis names it, and published if wanted.
 
+The feeds get every event, whatever `notify-keyspace-events` says.
+
 An event follows its change, so its work cannot be refused. Only the matching of patterns can be
 long. If that passes the ceiling on work, the remaining events of the entry are dropped, and the
 nodes close their subscribers, which thus never see a gap.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.events import MessagesDropped
@@ -80,6 +82,12 @@ def show_classes(classes: int) -> str:
     return text
 
 
+class Recorder(Protocol):
+    """The `FeedStreams`."""
+
+    def record(self, event: bytes, key: bytes, database: object) -> int: ...
+
+
 class _OverBudgetError(Exception):
     """The events of the present entry have used up their work."""
 
@@ -93,42 +101,52 @@ class Notifier:
         databases: the keyspace's own list, in which the position of a database is its number.
 
     Attributes:
-        classes: the setting, or 0 if it lets no event be published; read-only.
-        reports_sets: whether a plain `SET` has events, apart from `expired`; read-only.
+        is_active: whether any event is published or recorded; read-only.
+        reports_sets: whether a plain `SET` publishes events, apart from `expired`; read-only.
     """
 
     def __init__(
         self, publisher: Publisher, events: EventStream, databases: Sequence[object]
     ) -> None:
-        self.classes = 0
+        self.is_active = False
         self.reports_sets = False
+        self._classes = 0  # the setting, or 0 if it lets no event be published
+        self._recorder: Recorder | None = None
         self._publisher = publisher
         self._events = events
         self._databases = databases
         self._max_steps = 0
-        self._entry_steps = 0
-        self._taken_steps = 0
+        self._entry_steps = 0  # of publishing
+        self._untaken_steps = 0
 
-    def configure(self, classes: int, max_steps: int) -> None:
-        """Sets `notify-keyspace-events`, and the ceiling on the work of a command."""
-        self.classes = classes if classes & _CHANNELS and classes & ~_CHANNELS else 0
-        self.reports_sets = bool(self.classes & (EventClass.STRING | EventClass.NEW))
+    def configure(self, classes: int, max_steps: int, recorder: Recorder | None) -> None:
+        """Sets `notify-keyspace-events`, the ceiling on the work of a command, and the feeds."""
+        self._classes = classes if classes & _CHANNELS and classes & ~_CHANNELS else 0
+        self._recorder = recorder
+        self.is_active = self._classes != 0 or recorder is not None
+        self.reports_sets = bool(self._classes & (EventClass.STRING | EventClass.NEW))
         self._max_steps = ENTRY_STEPS + max_steps
 
     def begin_entry(self) -> None:
-        self._entry_steps = self._taken_steps = 0
+        self._entry_steps = self._untaken_steps = 0
 
     def take_steps(self) -> int:
-        """Returns the work of publishing since the last call in this entry."""
-        steps, self._taken_steps = self._entry_steps - self._taken_steps, self._entry_steps
+        """Returns the work of publishing and recording since the last call in this entry."""
+        steps, self._untaken_steps = self._untaken_steps, 0
         return steps
 
     def notify(self, event_class: int, event: bytes, key: bytes, database: object) -> None:
         """Reports a change of a key in a `Database`. It may pause, and never fails."""
-        classes, publisher = self.classes, self._publisher
-        if not classes & event_class:
-            return
-        number = self._databases.index(database)
+        if self._recorder is not None:
+            steps = self._recorder.record(event, key, database)
+            self._untaken_steps += steps
+        if self._classes & event_class:
+            before = self._entry_steps
+            self._publish(event, key, self._databases.index(database))
+            self._untaken_steps += self._entry_steps - before
+
+    def _publish(self, event: bytes, key: bytes, number: int) -> None:
+        classes, publisher = self._classes, self._publisher
         try:
             if classes & EventClass.KEYSPACE:
                 publisher.publish(b"__keyspace@%d__:%b" % (number, key), event, self._spend)

@@ -9,11 +9,9 @@ from zlib import crc32
 
 from quorate.kv.data.database import Database
 from quorate.kv.data.deadlines import key_of
+from quorate.kv.data.feeds.feed import INTERNAL_PREFIX
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.slices import pause_point
-
-PROTECTED_PREFIX: Final = b"quorate:"
-"""A key that begins with this is never evicted."""
 
 _PAGE_KEYS: Final = 64
 _PAGE_OF_HASHES_STEPS: Final = 600
@@ -74,7 +72,7 @@ class Sweep:
             page, steps = self._next_by_deadline(), _PAGE_OF_DEADLINES_STEPS
         else:
             page, steps = self._next_by_hash(), _PAGE_OF_HASHES_STEPS
-        self._page = [each for each in reversed(page) if not each[1].startswith(PROTECTED_PREFIX)]
+        self._page = [each for each in reversed(page) if not each[1].startswith(INTERNAL_PREFIX)]
         if self._page:
             self._is_round_empty = False
         elif not self._behind_page:

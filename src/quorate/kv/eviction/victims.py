@@ -144,10 +144,10 @@ class Victims:
         existed = database.delete(key)  # a page may have been read before its key was evicted
         if existed:
             keyspace.counts.evicted += 1
-            if keyspace.notifier.classes:
+            if keyspace.notifier.is_active:
                 self.steps += _EVENT_STEPS
                 keyspace.notifier.notify(EventClass.EVICTED, b"evicted", key, database)
-        freed_bytes = min(size - database.size, _FREED_AT_ONCE_BYTES)
+        freed_bytes = min(max(0, size - database.size), _FREED_AT_ONCE_BYTES)  # feeds may grow
         self.steps += _EVICT_STEPS + freed_bytes // COPIED_PER_STEP + keyspace.notifier.take_steps()
 
 

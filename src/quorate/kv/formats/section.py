@@ -5,6 +5,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from quorate.kv.acl.users import Users
+from quorate.kv.data.feeds.feed import Feed
 from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
@@ -48,6 +49,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         subscribers: a part of the table of subscribers, in a section of its own.
         marks: a part of the marks, each in a section of its own behind the settings.
         last_token: in a section of its own, if it is not 0.
+        feeds: in a section of their own, before their streams, if there are any.
     """
 
     max_value_bytes: int
@@ -62,6 +64,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     subscribers: SavedRows | None = None
     marks: MarksPart | None = None
     last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
+    feeds: list[Feed] | None = None
 
 
 _decoder = msgspec.msgpack.Decoder(Section)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from quorate.kv.acl.users import Users
 from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
+from quorate.kv.data.feeds.table import FeedTable
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.packing import Packed, unpack, with_deadline
@@ -66,9 +67,13 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         scripts=keyspace.scripts.saved(),
         subscribers=saved_rows(keyspace),
     )
-    last_token = keyspace.tokens.last
-    of_token = [_encoder.encode(Section(*head, 0, [], last_token=last_token))] if last_token else []
-    return chain(rest, of_token, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
+    small: list[bytes] = []
+    if keyspace.tokens.last:
+        small.append(_encoder.encode(Section(*head, 0, [], last_token=keyspace.tokens.last)))
+    if keyspace.has_feeds:
+        feeds = [*keyspace.feeds.table.by_stream.values()]
+        small.append(_encoder.encode(Section(*head, 0, [], feeds=feeds)))
+    return chain(rest, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
 def _sections_without_keys(
@@ -163,6 +168,8 @@ def restore(section: bytes, keyspace: Keyspace) -> Users | None:
             database.restore_part(key, kind_of(value), value, deadline_ms or None)
         except (ValueError, OverflowError) as error:
             raise MalformedError(f"not a part of a collection: {error}") from error
+    if contents.feeds is not None:
+        keyspace.set_feeds(FeedTable(contents.feeds))
     if contents.changes is not None:
         database.changes = contents.changes
     _restore_all_but_keys(contents, keyspace)
@@ -215,6 +222,8 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(rows))
     if keyspace.tokens.last:
         checksum.update(_encoder.encode(keyspace.tokens.last))
+    for feed in keyspace.feeds.table.by_stream.values():
+        checksum.update(_encoder.encode(feed))
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
         checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))

@@ -224,7 +224,7 @@ class ScriptHost:
         except CommandError:
             raise CommandError("Wrong number of args calling Redis command from script") from None
         self._check_permission(command, arguments)
-        if command.is_write:
+        if command.writes(arguments):
             if self._is_read_only:
                 raise CommandError("Write commands are not allowed from read-only scripts.")
             if self._is_full and command.may_add_data:
@@ -248,7 +248,7 @@ class ScriptHost:
             reply = self._execute_counted(command, arguments)
         else:
             reply = self._old_budget.execute(context, command, arguments, self)
-        if command.is_write:
+        if command.writes(arguments):
             context.check_memory(may_add_data=command.may_add_data)
         return reply
 

@@ -183,7 +183,7 @@ class Context:
         database itself reports `new` and `expired`, and this price covers them.
         """
         notifier = self.keyspace.notifier
-        if notifier.classes:
+        if notifier.is_active:
             notifier.notify(
                 event_class, event, key, self.database if database is None else database
             )
@@ -191,7 +191,7 @@ class Context:
 
     def notify_removal(self, event_class: int, event: bytes, key: bytes, value: Collection) -> None:
         """Reports that members were removed from a collection, and `del` if none is left."""
-        if self.keyspace.notifier.classes:
+        if self.keyspace.notifier.is_active:
             self.notify(event_class, event, key)
             if not len(value):
                 self.notify(EventClass.GENERIC, b"del", key)

@@ -26,6 +26,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.demand import FindDemand
+from quorate.kv.table.feed_guard import check_feed_streams
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.levels import Since
@@ -140,6 +141,12 @@ class Definition:
             if subcommand is not None and (level is None or subcommand.level <= level):
                 return subcommand.name, subcommand.categories
         return self.name, self.categories
+
+    def writes(self, arguments: list[bytes]) -> bool:
+        """Whether a call goes through the log: `is_write`, unless its subcommand only reads."""
+        if not self.is_write or self.subcommands is None:
+            return self.is_write
+        return "read" not in self.permission(arguments)[1]
 
     def name_of(self, arguments: list[bytes]) -> str:
         """Returns the name of a call in statistics, such as `get` or `client|id`."""
@@ -280,6 +287,8 @@ class Command(Definition):
         Raises:
             CommandError: the call has failed, and has changed nothing.
         """
+        if self.is_write and context.keyspace.has_feeds and not self.is_scripting:
+            check_feed_streams(context, self.name, arguments, self.used_keys)
         if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
             reply = _call(self.run, context, arguments, 1)

@@ -66,7 +66,7 @@ class EncodedCalls:
             self._encoded += _encoder.encode((database, []))[:-1]
             _append_arguments(self._encoded, arguments)
         command = TRANSACTED[arguments[0]]
-        self.has_write |= command.is_write
+        self.has_write |= command.writes(arguments)
         self._may_take_long |= command.may_take_long
         if command.may_take_long and len(self._cost_keys) < _MAX_COST_KEYS:
             self._cost_keys.extend(command.cost_keys(arguments))

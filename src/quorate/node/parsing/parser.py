@@ -152,7 +152,7 @@ class Parser:
             _, options = command.syntax_at(self.level).parse(arguments)
             is_cheap = is_cheap and "GET" not in options
         self.check_sizes(command, arguments, size)
-        if not command.is_write:
+        if not command.writes(arguments):
             may_take_long = command.may_take_long or len(arguments) > MANY_READ_ARGUMENTS
             return Read(self._query(command, arguments, state), may_take_long=may_take_long)
         if command.has_payload:

@@ -35,7 +35,7 @@ class CleanState(NamedTuple):
         return cls(settings, users)
 
     async def restore(self) -> None:
-        """Ends all connections, and removes data, scripts, functions, users and statistics."""
+        """Ends all connections; removes data, feeds, scripts, functions, users and statistics."""
         async with contextlib.AsyncExitStack() as stack:
             nodes = [await stack.enter_async_context(_connected(at)) for at in self.settings]
             await self._restore_users(nodes[0])
@@ -45,6 +45,8 @@ class CleanState(NamedTuple):
             for node, settings in zip(nodes, self.settings.values(), strict=True):
                 await _call(node, b"FLUSHALL")
                 await _restore_settings(node, settings)
+            for stream, *_ in await _call(nodes[0], b"QUORATE.FEED", b"LIST"):
+                await _call(nodes[0], b"QUORATE.FEED", b"DEL", stream)
             await _call(nodes[0], b"SCRIPT", b"FLUSH")
             await _call(nodes[0], b"FUNCTION", b"FLUSH")
             for node in nodes:

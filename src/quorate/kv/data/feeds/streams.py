@@ -1,0 +1,131 @@
+"""Writes the streams of the feeds.
+
+A feed's stream is an ordinary key of database 0, changed as `XADD` changes one. So undo, snapshots,
+computed memory, `WATCH`, caches and blocked readers need no rule for feeds. Its ids are an *epoch*,
+which is a token, and a counter without holes.
+"""
+
+from typing import Final
+
+from quorate.kv.data.clock import Clock
+from quorate.kv.data.database import Database
+from quorate.kv.data.event_stream import EventStream
+from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, Feed
+from quorate.kv.data.feeds.table import NO_FEEDS
+from quorate.kv.data.packing import Kept, Packed
+from quorate.kv.data.tokens import Tokens
+from quorate.kv.data.types.collection import Collection, total_length
+from quorate.kv.data.types.streams.stream import Stream, Trimming
+from quorate.kv.work import COPIED_PER_STEP
+from quorate.protocol.stream_ids import format_id, make_id, next_id, previous_id, split_id
+from quorate.slices import pause_point
+
+ALL_DATABASES: Final = -1
+"""The field `db` of an entry that concerns every database."""
+APPEND_STEPS: Final = 80
+"""The price of adding an entry to a stream and trimming the oldest one."""
+_SEARCH_STEPS: Final = 4
+_UNREPORTED: Final = frozenset([b"new", b"xgroup-createconsumer"])
+"""Another event always follows `new`. What the consumers of a stream do is no change of data."""
+
+
+class FeedStreams:
+    """Appends changes to the feeds. Its methods may pause, and never fail.
+
+    Args:
+        databases: the keyspace's own list, in which the position of a database is its number.
+        clock: has the index of the present entry.
+        tokens: issues the epochs.
+        events: reports the changes of the streams to the node.
+
+    Attributes:
+        table: the feeds; only `Keyspace.set_feeds` changes it.
+    """
+
+    def __init__(
+        self, databases: list[Database], clock: Clock, tokens: Tokens, events: EventStream
+    ) -> None:
+        self.table = NO_FEEDS
+        self._databases = databases
+        self._clock = clock
+        self._tokens = tokens
+        self._events = events
+        self._trimming = Trimming()
+
+    def stream_of(self, feed: Feed) -> Stream:
+        stream = self._databases[0].kept(feed.stream)
+        assert isinstance(stream, Stream)
+        return stream
+
+    def positions(self, feed: Feed) -> tuple[bytes, bytes]:
+        """Returns the last id, and the oldest id after which no entry of its epoch is missing."""
+        stream = self.stream_of(feed)
+        start = make_id(split_id(stream.last_id)[0], 0)
+        return stream.last_id, max(start, previous_id(stream.first_id)) if stream.length else start
+
+    def create(self, feed: Feed, date_ms: int) -> None:
+        """Creates the empty stream of a new feed, in a new epoch."""
+        stream = Stream()
+        stream.last_id = make_id(self._tokens.take(date_ms), 0)
+        self._databases[0].update(feed.stream, stream)
+
+    def begin_epochs(self, date_ms: int) -> None:
+        """Gives each feed a new epoch, because its readers may have seen changes that are lost.
+
+        The old entries stay for the consumer groups, which were restored together with the data.
+        """
+        for feed in self.table.by_stream.values():
+            fields = self._fields(ALL_DATABASES, b"", b"epoch", None)
+            fields += (b"previous", format_id(self.stream_of(feed).last_id))
+            self._append(feed, fields, make_id(self._tokens.take(date_ms), 1))
+
+    def record(self, event: bytes, key: bytes, database: object) -> int:
+        """Appends the change of a key in a `Database` to its feeds. Returns the steps it took."""
+        feeds = self.table.covering(key)
+        if not feeds or event in _UNREPORTED:
+            return _SEARCH_STEPS
+        assert isinstance(database, Database)
+        fields = self._fields(self._databases.index(database), key, event, database.kept(key))
+        for feed in feeds:
+            self._append(feed, fields)
+        return len(feeds) * (APPEND_STEPS + 2 * total_length(fields) // COPIED_PER_STEP)
+
+    def record_in_all(self, event: bytes, number: int) -> None:
+        """Appends a change of a whole database, or of `ALL_DATABASES`, to every feed."""
+        for feed in self.table.by_stream.values():
+            self._append(feed, self._fields(number, b"", event, None))
+
+    def move_from(self, old: Database) -> None:
+        """Moves the streams to database 0, if a flush or swap has replaced it."""
+        if old is not self._databases[0]:
+            for name in self.table.by_stream:
+                old.move(name, self._databases[0])
+                pause_point()
+
+    def _fields(self, number: int, key: bytes, event: bytes, value: Kept | None) -> list[bytes]:
+        index = b"%d" % self._clock.index
+        fields = [b"db", b"%d" % number, b"key", key, b"event", event, b"index", index, b"type"]
+        if value is None:
+            fields.append(b"none")
+        elif isinstance(value, Packed):
+            fields.append(value.kind.type_name.encode())
+        elif isinstance(value, Collection):
+            fields.append(value.type_name.encode())
+        elif len(value) <= MAX_FEED_VALUE_BYTES:
+            fields += (b"string", b"value", bytes(value))
+        else:
+            fields += (b"string", b"size", b"%d" % len(value))
+        return fields
+
+    def _append(self, feed: Feed, fields: list[bytes], entry_id: bytes = b"") -> None:
+        """Adds an entry, by default with the next id, and trims the stream."""
+        database, stream, events = self._databases[0], self.stream_of(feed), self._events
+        writer, events.writer = events.writer, 0  # the write's own client does not know of this
+        database.prepare_change(feed.stream, stream)
+        stream.add(entry_id or next_id(stream.last_id), fields)
+        if stream.length > feed.max_length:
+            self._trimming.max_length = feed.max_length
+            stream.trim(self._trimming)
+        database.update(feed.stream, stream)
+        events.writer = writer
+        pause_point()
