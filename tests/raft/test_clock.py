@@ -1,5 +1,6 @@
 """Cluster time on a leader that was stopped, and then reads the messages that have queued up."""
 
+import pytest
 from tests.raft.cluster import Server, durable_state
 
 from quorate.raft.clock import CONSTANT_FOR_US
@@ -97,3 +98,18 @@ def test_answer_to_a_read_gives_the_time_after_a_jump():
     question = server.take_one(ReadIndex)
     server.receive(2, ReadIndexAnswer(question.id, 3, 2, RESUMED_AT_MS))
     assert time_in_vote(server) == RESUMED_AT_MS
+
+
+@pytest.mark.parametrize(("last_log_term", "time_ms"), [(1, 9_000), (2, 0), (3, 9_000)])
+def test_vote_has_no_time_for_a_log_of_a_leader_that_was_never_heard(last_log_term, time_ms):
+    """The leader of term 2 was elected by restarted servers, so its cluster time had paused.
+
+    That of term 3 still knew the time of term 1. A voter that heard only these two gave their time
+    to a candidate with the entries of term 2. Cluster time jumped by the pause, and a lease that
+    one of those entries had granted ended early.
+    """
+    server = Server(durable=durable_state(log=(1,)), settings=Settings())
+    for leader, term in ((2, 1), (3, 3)):
+        server.receive(leader, AppendEntries(1, term, 1, 1, 0, (), time_ms=9_000))
+    server.receive(3, RequestVote(2, term=4, last_log_index=2, last_log_term=last_log_term))
+    assert server.take_one(RequestVoteAnswer).time_ms == time_ms

@@ -8,8 +8,8 @@ server compares its clock with another's.
 If no leader is heard for `MAX_SILENCE_US`, cluster time pauses: it later resumes where it stopped.
 To make up for the pause, the next leader records the Unix time in its first entry. A cluster time
 from before the pause is wrong for a log that has this entry, and one from after the pause is wrong
-for a log that lacks it. So each server tracks the range of last log terms for which its time is
-valid.
+for a log that lacks it. So a server's time is valid only for a log that ends in a term in which
+the server has seen that time. A leader that it never heard may have resumed from a pause.
 """
 
 from typing import Final
@@ -22,6 +22,8 @@ MAX_DELAY_US: Final = 100_000
 """The time in a message that appears to be older than this is ignored."""
 CONSTANT_FOR_US: Final = 1_000_000
 """If all messages appear equally delayed for this long, their time is accepted after all."""
+_MAX_TERMS: Final = 16
+"""The time is valid for at most this many terms, the latest ones."""
 
 
 class ClusterClock:
@@ -29,8 +31,7 @@ class ClusterClock:
 
     def __init__(self) -> None:
         self._time_ms = 0
-        self._first_term = 0
-        self._last_term = 0
+        self._terms: list[int] = []
         self._at: int | None = None
         self._heard_at = 0
         self._delay_us = 0
@@ -39,8 +40,11 @@ class ClusterClock:
 
     def set(self, time_ms: int, now: int, *, term: int) -> None:
         """Sets cluster time to the value that the leader of `term` has now."""
+        self._terms = [term]
+        self._confirm(time_ms, now)
+
+    def _confirm(self, time_ms: int, now: int) -> None:
         self._time_ms = time_ms
-        self._first_term = self._last_term = term
         self._at = self._heard_at = now
         self._delay_us = 0
         self._is_confirmed = True
@@ -51,18 +55,19 @@ class ClusterClock:
         The message may be old: a connection can survive a network failure, and then delivers what
         was sent before the failure.
         """
-        first_term = term
         delay_us = 0 if self._at is None else (self._extrapolate(now) - time_ms) * 1000
         if self._at is not None and abs(delay_us) <= MAX_DELAY_US:
-            first_term = self._first_term  # time has not paused since that term
-        elif delay_us > 0:
+            if term not in self._terms:  # time has not paused since those terms
+                self._terms = [*self._terms, term][-_MAX_TERMS:]
+            self._confirm(time_ms, now)
+            return
+        if delay_us > 0:
             if abs(delay_us - self._delay_us) > MAX_DELAY_US:
                 self._delay_us, self._delayed_since = delay_us, now
             if now - self._delayed_since < CONSTANT_FOR_US:
                 self._heard_at = max(self._heard_at, now - delay_us)
                 return
         self.set(time_ms, now, term=term)
-        self._first_term = first_term
 
     def read(self, time_ms: int, now: int, *, term: int) -> None:
         """Handles the time in the leader's answer to a read, a lower bound for the current time."""
@@ -86,8 +91,7 @@ class ClusterClock:
         """
         if not self._is_confirmed or now - self._heard_at > MAX_SILENCE_US:
             return 0
-        counts = self._first_term <= last_log_term <= self._last_term
-        return self._extrapolate(now) if counts else 0
+        return self._extrapolate(now) if last_log_term in self._terms else 0
 
     def _extrapolate(self, now: int) -> int:
         assert self._at is not None
