@@ -14,6 +14,7 @@ from quorate.kv.formats.subscriptions import CountSubscribers
 from quorate.kv.query import Query
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.new_history import NewHistory
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level
 from quorate.storage.errors import IdentityError
@@ -26,7 +27,9 @@ DATE_MS = 1_798_236_447_123
 
 
 def write(disk, replay, date_ms=DATE_MS):
-    return write_new_cluster(disk, replay, cluster_id="new", member=MEMBER, date_ms=date_ms)
+    return write_new_cluster(
+        disk, replay, cluster_id="new", member=MEMBER, history=NewHistory(date_ms)
+    )
 
 
 def read(disk):

@@ -14,6 +14,7 @@ from quorate.codec.origin import new_origin
 from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Configuration, Member
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.new_history import NewHistory
 from quorate.storage.disk import Disk
 from quorate.storage.errors import IdentityError
 from quorate.storage.identity import Identity, has_identity, save_identity
@@ -43,7 +44,7 @@ def write_new_cluster(
     *,
     cluster_id: str,
     member: Member,
-    date_ms: int,
+    history: NewHistory,
     predecessors: tuple[Predecessor, ...] = (),
 ) -> int:
     """Writes the directory, durably. If a crash interrupts this, no node will start on it.
@@ -53,7 +54,7 @@ def write_new_cluster(
         replay: the state of the new cluster.
         cluster_id: the new cluster's id.
         member: its only node.
-        date_ms: this machine's wall clock.
+        history: has this machine's wall clock.
         predecessors: the clusters that the data comes from; their clients will follow.
 
     Returns:
@@ -63,11 +64,11 @@ def write_new_cluster(
         StorageError: the directory cannot be written.
     """
     state = replay.state
-    date_us = date_ms // 1000 * 1_000_000
+    date_us = history.date_ms // 1000 * 1_000_000
     index = date_us
     if index < replay.index + _MIN_INDEX_JUMP:  # the time still keeps two such restores apart
         index = replay.index + _MIN_INDEX_JUMP + date_us % _MIN_INDEX_JUMP
-    state.begin_new_history(index=index, term=_FIRST_TERM)
+    state.begin_new_history(history, index=index, term=_FIRST_TERM)
     replay.machine.drop_subscribers()
     write_snapshot(disk, replay, Configuration(voters=(member,)))
     if replay.machine.users.index:  # else a node would need no login until it has read the snapshot

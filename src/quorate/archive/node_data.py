@@ -15,6 +15,8 @@ from quorate.codec.errors import DecodeError
 from quorate.raft.entry import EntryKind
 from quorate.raft.snapshot import LogStart
 from quorate.replica.failures import Interceptor, Place
+from quorate.replica.records import SectionHead
+from quorate.replica.replicated_state import decode_level
 from quorate.storage.disk import Disk
 from quorate.storage.errors import CorruptionError
 from quorate.storage.identity import load_identity
@@ -77,6 +79,18 @@ class NodeData:
         voters = {voter.id for each in configurations if each is not None for voter in each.voters}
         return self.last_index if voters == {self.identity.node} else self.snapshot_index
 
+    @property
+    def level(self) -> int:
+        """The feature level at the end of the log."""
+        for entry in reversed(self._entries):
+            if entry.kind is EntryKind.LEVEL:
+                return decode_level(entry.data).level
+        return self._read_head().level if self.snapshot_index else 1
+
+    def _read_head(self) -> SectionHead:
+        with closing(self._disk.open(self._snapshot_name)) as file:
+            return read_head(file, self._disk.location(self._snapshot_name))
+
     def command_at(self, place: Place) -> bytes | None:
         """Returns a command of the log after the snapshot; None if there is no such command."""
         if not self.snapshot_index < place.entry <= self.last_index:
@@ -96,9 +110,7 @@ class NodeData:
             return point, ()
         search = DateSearch(point.date_ms)
         if self.snapshot_index and not self._has_whole_log:
-            location = self._disk.location(self._snapshot_name)
-            with closing(self._disk.open(self._snapshot_name)) as file:
-                search.begin_with(read_head(file, location))
+            search.begin_with(self._read_head())
         for entry in self._entries:
             if entry.index > search.index:
                 search.add_entry(entry, {})

@@ -50,14 +50,23 @@ def is_made(data: NodeData, cluster_id: str) -> bool:
 
 
 def make_cluster_without(
-    disk: Disk, places: Collection[Place], *, cluster_id: str, member: Member
+    disk: Disk, places: Collection[Place], *, cluster_id: str, member: Member, data: bytes = b""
 ) -> None:
     """Like `make_new_cluster`, for a log in which exactly the commands at these places fail."""
-    foundation = make_new_cluster(disk, cluster_id=cluster_id, member=member).foundation
+    foundation = make_new_cluster(disk, cluster_id=cluster_id, member=member, data=data).foundation
     assert foundation is not None
     replay = NodeData(disk).replay(
         PointInTime(index=foundation.index - 1), skipping(frozenset(places))
     )
     state = replay.state
-    state.apply(Entry(foundation.index, foundation.term + 1, state.time_ms, EntryKind.NO_OP))
+    state.apply(
+        Entry(
+            index=foundation.index,
+            term=foundation.term + 1,
+            time_ms=state.time_ms,
+            kind=EntryKind.CONFIGURATION,
+            data=foundation.data,
+            configuration=foundation.configuration,
+        )
+    )
     write_snapshot(disk, replay, foundation.configuration)

@@ -246,6 +246,17 @@ class KeyValueMachine:
         if users is not None:
             self._user_table.replace(users)
 
+    def begin_history(self, *, date_ms: int, least_token: int) -> None:
+        """See `LeveledMachine`."""
+        tokens, clock = self._keyspace.tokens, self._keyspace.clock
+        tokens.skip(elapsed_ms=date_ms - clock.date_of(clock.now_ms), least=least_token)
+        tokens.take(date_ms)
+
+    @property
+    def last_token(self) -> int:
+        """No fencing token so far was greater."""
+        return self._keyspace.tokens.last
+
     def drop_subscribers(self) -> None:
         """Drops the counts of all nodes, because the data begins a new cluster."""
         for node in [*self._keyspace.subscribers.nodes]:

@@ -23,7 +23,10 @@ class EntryKind(enum.IntEnum):
     DATA = 1
     """Bytes for the replicated state machine."""
     CONFIGURATION = 2
-    """The members of the cluster from here on (dissertation §4.1)."""
+    """The members of the cluster from here on (dissertation §4.1).
+
+    It has data only if it founds a recovered cluster (`storage.disaster`).
+    """
     LEVEL = 3
     """The rules by which entries are applied from here on.
 
@@ -51,7 +54,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         term: the term of the leader that created it.
         time_ms: cluster time in milliseconds; never less than that of the entry before.
         kind: the purpose of the entry.
-        data: the payload; opaque to Raft if `kind` is `DATA` or `LEVEL`.
+        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL` or `CONFIGURATION`.
         configuration: the members; None unless `kind` is `CONFIGURATION`.
     """
 

@@ -18,6 +18,7 @@ from quorate.codec.errors import DecodeError
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind, decode_date
 from quorate.replica.calendar import Calendar
+from quorate.replica.new_history import NewHistory
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.sessions import SessionTable
@@ -227,6 +228,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 check_level(change.level, change.draft, latest=self.latest_level)
                 self._level = change.level
             self._enter(entry.index)
+            if entry.kind == EntryKind.CONFIGURATION and entry.data:
+                self._begin_machine_history(NewHistory.decode(entry.data))
             return ()
         self._enter(entry.index)
         try:
@@ -286,11 +289,17 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._sections = contents.number
         self._is_restored = contents.is_last
 
-    def begin_new_history(self, *, index: int, term: int) -> None:
+    def begin_new_history(self, history: NewHistory, *, index: int, term: int) -> None:
         """Makes this the state of a new cluster as of an entry, with its data but no sessions."""
         assert index > self._last_applied, "the data remember at which indices they changed"
         self._sessions.end_all()
         self._last_applied, self._last_applied_term = index, term
+        self._enter(index)
+        self._begin_machine_history(history)
+
+    def _begin_machine_history(self, history: NewHistory) -> None:
+        if self._leveled is not None and self._level >= Since.TOKENS:
+            self._leveled.begin_history(date_ms=history.date_ms, least_token=history.least_token)
 
     def free(self) -> bool:
         """Frees some of the data that commands have removed; returns whether more remains."""

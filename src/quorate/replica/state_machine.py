@@ -57,6 +57,10 @@ class LeveledMachine(Protocol):
         """Sets the current date for reads. It is no earlier than that of the last entry."""
         ...
 
+    def begin_history(self, *, date_ms: int, least_token: int) -> None:
+        """Makes the state that of a new cluster, right after `enter`; see `NewHistory`."""
+        ...
+
     @property
     def next_deadline_ms(self) -> int | None:
         """The date at which the machine needs an entry, whether there are commands or not."""

@@ -75,7 +75,7 @@ def examine_survivor(
     return _examine(disk, identity)[0]
 
 
-def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member) -> Identity:
+def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member, data: bytes = b"") -> Identity:
     """Makes the node of this directory the only member of a new cluster, with its log as it is.
 
     If a crash interrupts it, another call with the same arguments completes it.
@@ -85,6 +85,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member) -> Identity
         cluster_id: the new cluster's id; it must differ from the old one.
         member: this node in the new cluster: its old number, its addresses, and a new, random data
             id.
+        data: the data of the founding entry. A call that completes an earlier one ignores it.
 
     Raises:
         RecoveryError: no cluster can be made from the directory with these arguments. Nothing was
@@ -104,6 +105,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member) -> Identity
             configuration=Configuration(
                 voters=(member,), removed=_old_data_ids(identity, survivor.configuration)
             ),
+            data=data,
         )
         identity = Identity(
             cluster_id=cluster_id,

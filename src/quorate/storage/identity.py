@@ -31,11 +31,13 @@ class Foundation(msgspec.Struct, frozen=True, kw_only=True):
         index: the index of the entry.
         term: the term of the entry; greater than that of any entry before it.
         configuration: the entry's configuration; this node is the only member.
+        data: the entry's data, for the replicated state.
     """
 
     index: int
     term: int
     configuration: Configuration
+    data: bytes = b""
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):

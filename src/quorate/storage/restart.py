@@ -131,6 +131,7 @@ def _founding_write(
         term=foundation.term,
         time_ms=last.time_ms,
         kind=EntryKind.CONFIGURATION,
+        data=foundation.data,
         configuration=foundation.configuration,
     )
     return LogWrite(0, foundation.term, None, (entry,))

@@ -18,6 +18,7 @@ from quorate.archive.new_cluster import write_new_cluster
 from quorate.archive.node_data import NodeData
 from quorate.archive.points_in_time import LATEST
 from quorate.raft.configuration import Member
+from quorate.replica.new_history import NewHistory
 from quorate.storage.backup import Backup
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
@@ -32,7 +33,9 @@ def files_of(disk):
 
 def make_backup(node):
     disk, member = MemoryDisk(), Member(1, "h:2", "h:1", "d")
-    write_new_cluster(disk, NodeData(node).replay(LATEST), cluster_id="c", member=member, date_ms=0)
+    write_new_cluster(
+        disk, NodeData(node).replay(LATEST), cluster_id="c", member=member, history=NewHistory(0)
+    )
     backup = Backup(Store.open(disk, segment_size=4096), date_s=0)
     return backup.read_at(0, backup.size)
 

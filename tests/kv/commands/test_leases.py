@@ -64,3 +64,20 @@ def test_scripts_of_level_6_know_neither_command():
     for name in ("QUORATE.TOKEN", "QUORATE.CLOCK"):
         reply = Server(6).write("EVAL", f"return redis.call('{name}')", 0)
         assert "Unknown Redis command" in reply.text
+
+
+def test_a_new_history_skips_the_tokens_that_the_old_one_may_have_issued():
+    """They are ahead of the date here, so the date alone would not show how many there were."""
+    old = Server()
+    old.machine.shift_dates(DAY_MS, index=old.index)
+    ahead = take(old)
+    new = old.restart()  # with the right date
+    new.machine.begin_history(date_ms=START_MS + 60_000, least_token=0)
+    assert ahead + 60_000_000 < take(new) < ahead + 60_001_000
+
+
+def test_a_new_history_with_a_slow_clock_and_a_low_bound_lowers_no_token():
+    server = Server()
+    first = take(server)
+    server.machine.begin_history(date_ms=0, least_token=5)
+    assert take(server) > first

@@ -3,6 +3,8 @@
 import shlex
 from pathlib import Path
 
+import click
+
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.node_options import (
     ConfigError,
@@ -11,10 +13,31 @@ from quorate.cli.common.node_options import (
     read_address,
 )
 from quorate.codec.errors import DecodeError
+from quorate.kv.data.tokens import MAX_LEAST_TOKEN
 from quorate.protocol.addresses import is_loopback
+from quorate.protocol.levels import Since
 from quorate.raft.configuration import Member
 from quorate.storage.disk import Disk
 from quorate.storage.users_file import load_users
+
+least_token_option = click.option(
+    "--least-token",
+    type=click.IntRange(1, MAX_LEAST_TOKEN),
+    metavar="TOKEN",
+    help="All fencing tokens of the new cluster will be greater than this. Only needed if the old "
+    "cluster's date was ever ahead.",
+)
+
+
+def check_has_tokens(level: int) -> None:
+    """Refuses `--least-token` for data of a feature level that cannot store it."""
+    if level < Since.TOKENS:
+        raise CommandFailure(
+            f"this data has level {level}, and tokens begin with level {Since.TOKENS}: leave out "
+            "--least-token. If the old cluster issued tokens later, raise the new cluster's level, "
+            "take a backup, and restore that with --least-token",
+            ExitStatus.USAGE,
+        )
 
 
 def read_new_cluster(

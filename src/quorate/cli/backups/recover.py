@@ -11,13 +11,20 @@ from quorate.admin.failed_command import GUIDE
 from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.failure_search import timeout_option
-from quorate.cli.backups.new_cluster import next_steps, read_new_cluster
+from quorate.cli.backups.new_cluster import (
+    check_has_tokens,
+    least_token_option,
+    next_steps,
+    read_new_cluster,
+)
 from quorate.cli.backups.recover_skip import PlaceType, check_skips, recover_without
 from quorate.cli.common.formatting import print_plain_table
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.cli.common.progress_line import print_warning
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.failures import Place
+from quorate.replica.new_history import NewHistory
+from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
@@ -80,6 +87,7 @@ Nothing was changed."""
     help="Leave out this command of the log, which stops the nodes; may be repeated. It is refused "
     "if the command applies here without an error.",
 )
+@least_token_option
 @timeout_option
 def recover(
     *,
@@ -90,6 +98,7 @@ def recover(
     client: str | None,
     peer: str | None,
     places: tuple[Place, ...],
+    least_token: int | None,
     timeout_s: float,
 ) -> None:
     """Makes a new cluster from one survivor's data.
@@ -109,11 +118,14 @@ def recover(
         with naming_misplaced_data(data_dir, print_warning), DirectoryDisk(data_dir) as disk:
             if text := warning_of_quarantine(disk):
                 print_warning(text)
+            if least_token:
+                check_has_tokens(NodeData(disk).level)
             member = None
             if cluster_id is not None and client is not None and peer is not None:
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))
                 if force_new_cluster:
-                    _recover(disk, cluster_id, member, places, timeout_s)
+                    history = NewHistory(wall_clock_ms(), least_token or 0)
+                    _recover(disk, cluster_id, member, places, history=history, timeout_s=timeout_s)
                     click.echo("\n".join(next_steps(disk, cluster_id, member, data_dir)))
                     return
             survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
@@ -162,17 +174,26 @@ def _recover(
     cluster_id: str,
     member: Member,
     places: tuple[Place, ...],
+    *,
+    history: NewHistory,
     timeout_s: float,
 ) -> None:
     if places:
         examine_survivor(
             disk, member.id, cluster_id=cluster_id, member=member
         )  # fails before the replay
-        recover_without(disk, places, cluster_id=cluster_id, member=member, timeout_s=timeout_s)
+        recover_without(
+            disk, places, cluster_id=cluster_id, member=member, history=history, timeout_s=timeout_s
+        )
     else:
-        make_new_cluster(disk, cluster_id=cluster_id, member=member)
+        make_new_cluster(disk, cluster_id=cluster_id, member=member, data=history.encode())
     foundation = load_identity(disk).foundation
     assert foundation is not None
+    if NewHistory.decode(foundation.data).least_token < history.least_token:
+        raise CommandFailure(
+            f"an earlier run has made cluster {cluster_id} without this --least-token: give "
+            "another --cluster-id"
+        )
     but = ", but without the commands that fail" if places else ""
     click.echo(
         f"node {member.id} is the only member of the new cluster {cluster_id}, with all its "

@@ -18,6 +18,7 @@ from quorate.archive.skipping import is_made, make_cluster_without
 from quorate.cli.backups.failure_search import find_failures
 from quorate.raft.configuration import Member
 from quorate.replica.failures import ApplyError, Place
+from quorate.replica.new_history import NewHistory
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError
 
@@ -84,6 +85,7 @@ def recover_without(
     *,
     cluster_id: str,
     member: Member,
+    history: NewHistory,
     timeout_s: float,
 ) -> None:
     """Makes the new cluster, unless an earlier run has made it."""
@@ -94,7 +96,9 @@ def recover_without(
     del data  # the log is read again
     click.echo(f"the old files are kept in {_keep_files(disk)}")
     try:
-        make_cluster_without(disk, places, cluster_id=cluster_id, member=member)
+        make_cluster_without(
+            disk, places, cluster_id=cluster_id, member=member, data=history.encode()
+        )
     except ApplyError as error:
         cause = describe_failure(error.place, error.command, error.cause)
         raise CommandFailure(f"{cause}. {_INCOMPLETE}") from error

@@ -11,7 +11,12 @@ from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
-from quorate.cli.backups.new_cluster import next_steps, read_new_cluster
+from quorate.cli.backups.new_cluster import (
+    check_has_tokens,
+    least_token_option,
+    next_steps,
+    read_new_cluster,
+)
 from quorate.cli.backups.sources import (
     PointInTimeType,
     archive_location_of,
@@ -23,13 +28,18 @@ from quorate.cli.backups.sources import (
 )
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
+from quorate.cli.common.progress_line import print_warning
 from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Member, NodeId
+from quorate.replica.new_history import NewHistory
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import packed_files
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.identity import FILE_NAME
+
+_TOLERATED_LEAD_MS = 5_000
+"""Clocks that differ by no more than this count as right."""
 
 
 @click.command()
@@ -53,6 +63,7 @@ from quorate.storage.identity import FILE_NAME
 )
 @click.option("--client", metavar="HOST:PORT", required=True, help="Its address for clients.")
 @click.option("--peer", metavar="HOST:PORT", required=True, help="Its address for other nodes.")
+@least_token_option
 def restore(
     source: str,
     *,
@@ -62,6 +73,7 @@ def restore(
     node: int,
     client: str,
     peer: str,
+    least_token: int | None,
 ) -> None:
     """Makes a new cluster from a backup, an archive or a data directory.
 
@@ -95,9 +107,19 @@ def restore(
             check_is_unused(disk)
             predecessors = origin_of(opened).lineage(old_id)
             replay = replay_source(opened, point)
+            history = NewHistory(wall_clock_ms(), least_token or 0)
+            _check_tokens(replay, history)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
             archive = archive_location_of(opened)
-            _write(disk, replay, cluster_id, member, archive, predecessors)
+            _write(
+                disk,
+                replay,
+                cluster_id,
+                member,
+                archive=archive,
+                predecessors=predecessors,
+                history=history,
+            )
             lines.append(f"node {node} is the only member of the new cluster {cluster_id}")
             lines += next_steps(disk, cluster_id, member, data_dir)
     click.echo("\n".join(lines))
@@ -105,13 +127,28 @@ def restore(
         click.echo("to archive:   add --archive on every node; the old location will do")
 
 
+def _check_tokens(replay: Replay, history: NewHistory) -> None:
+    """Warns if the clock cannot show how far the tokens of the old cluster have grown since."""
+    last_token = replay.machine.last_token
+    if history.least_token:
+        check_has_tokens(replay.state.level)
+    elif last_token // 1000 > history.date_ms + _TOLERATED_LEAD_MS:
+        print_warning(
+            f"the last fencing token in this data, {last_token}, is ahead of this machine's clock, "
+            "so tokens may repeat. If programs use locks or feeds, restore again with "
+            "--least-token and the greatest token that they have seen"
+        )
+
+
 def _write(
     disk: DirectoryDisk,
     replay: Replay,
     cluster_id: str,
     member: Member,
+    *,
     archive: str,
     predecessors: tuple[Predecessor, ...],
+    history: NewHistory,
 ) -> None:
     """Writes the directory. A failure removes the new files, so the command can be repeated."""
     before = set(disk.names())
@@ -123,7 +160,7 @@ def _write(
             replay,
             cluster_id=cluster_id,
             member=member,
-            date_ms=wall_clock_ms(),
+            history=history,
             predecessors=predecessors,
         )
     except BaseException as error:

@@ -25,3 +25,13 @@ class Tokens:
         """Returns the next token, at the Unix time that clients see."""
         self.last = max(self.last + 1, min(date_ms * 1000, MAX_LEAST_TOKEN))
         return self.last
+
+    def skip(self, *, elapsed_ms: int, least: int) -> None:
+        """Skips the tokens that another cluster may have issued from this state on.
+
+        Args:
+            elapsed_ms: the age of this state. It matters if tokens are ahead of the date: they then
+                only count up, by less than 1 in a microsecond.
+            least: all later tokens are greater than this.
+        """
+        self.last = max(self.last, min(max(self.last + elapsed_ms * 1000, least), MAX_LEAST_TOKEN))
