@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple
 
+from quorate.kv.data.feeds.feed import STREAM_PREFIX
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
 from quorate.tools.importing.ledger import KeySet
@@ -42,11 +43,11 @@ class _Fingerprint(NamedTuple):
 
 
 def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
-    """Yields the names of all keys, in pages."""
+    """Yields the names of all keys in pages, without the streams of feeds."""
     cursor = b"0"
     while True:
         ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
-        if names:
+        if names := [name for name in names if not name.startswith(STREAM_PREFIX)]:
             yield names
         if cursor == b"0":
             return

@@ -98,7 +98,10 @@ class Target:
         return reply
 
     def count_keys(self) -> int:
-        return sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
+        """Returns the number of keys without the streams of feeds, which no flush removes."""
+        (feeds,) = self.read(0, [[b"QUORATE.FEED", b"LIST"]])
+        keys: int = sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
+        return keys - len(feeds) if isinstance(feeds, list) else keys  # earlier levels refuse it
 
     def time_ms(self) -> int:
         """Returns the time by the clocks of the nodes."""
