@@ -15,6 +15,7 @@ from tests.kv.test_undo import run_undone
 
 from quorate.kv.commands.dumps import plain
 from quorate.kv.data.keyspace import FREED_PER_MS
+from quorate.kv.formats.entries import LoggedCommand
 from quorate.protocol.replies import ErrorReply
 
 STREAM = b"quorate:feed:"
@@ -90,8 +91,11 @@ def run(server, way, words, database):
         server.write("EVAL", "redis.pcall(unpack(ARGV))", 0, *words, database=database)
     elif way == "transaction":
         assert not isinstance(server.transact(words, databases=[database]), ErrorReply)
-    elif words[0] not in {"SET", "MSET"} or len(words) == 3:  # short writes cannot be malformed
+    elif words[0] == "SET":  # it has a shortcut in the machine
         server.write(*words, database=database)
+    else:
+        encoded = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+        server.apply(LoggedCommand(database, "", encoded))
 
 
 @pytest.mark.long
