@@ -150,3 +150,10 @@ def test_only_a_whole_snapshot_of_a_known_level_is_read(long_list):
     ]:
         with pytest.raises(SourceError, match=reason):
             list(records_of(iter(wrong)))
+
+
+def test_stream_of_a_feed_is_left_out():
+    server = Server()
+    server.write("QUORATE.FEED", "ADD", "quorate:feed:", "", 10)
+    server.write("SET", "a", 1)
+    assert [*keys_in(records_of(iter(sections_of(server))))] == [(0, b"a")]

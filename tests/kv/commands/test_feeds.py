@@ -6,6 +6,7 @@ from tests.kv.server import Server
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import KeyChanged
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
+from quorate.kv.data.keyspace import FREED_PER_MS
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.protocol.replies import OK, ErrorReply
 
@@ -228,3 +229,25 @@ def test_checksums_cover_the_definition(server):
     before = checksums()
     server.write("QUORATE.FEED", "ADD", STREAM, "c:", 99)
     assert not {*before} & {*checksums()}
+
+
+def test_snapshot_under_way_keeps_the_feed_as_it_was(server):
+    server.write("SET", "c:a", 1)
+    digest, sections, at_start = (
+        server.machine.digest(),
+        server.machine.snapshot(),
+        server.restart(),
+    )
+    for call in [("SET", "c:a", 2), ("SWAPDB", 0, 1), ("FLUSHALL",), ("SET", "c:a", 3)]:
+        server.write(*call)
+    server.write("QUORATE.FEED", "DEL", STREAM)
+    assert at_start.restored(sections).machine.digest() == digest
+
+
+def test_restore_of_a_snapshot_reports_nothing(server):
+    server.write("HSET", "c:h", *range(12_000))
+    server.write("PEXPIRE", "c:h", 1)
+    server.transact(*[("SET", number, "", "PX", 1) for number in range(FREED_PER_MS)])
+    server.now_ms += 1
+    server.enter()  # the hash has expired, and is not freed
+    assert server.restart().machine.digest() == server.machine.digest()
