@@ -49,15 +49,20 @@ if TYPE_CHECKING:
         StreamHandle,
         StreamItem,
     )
+    from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncHeldLock, AsyncLock
+    from quorate.client.clerk.locks.blocking import Election, HeldLock, Lock
     from quorate.client.clerk.subscriptions import AsyncSubscription, Subscription
     from quorate.client.clerk.transactions import AsyncTransaction, Transaction
     from quorate.client.core.clerk.pending import Pending
     from quorate.client.core.clerk.waiting import ChannelMessage
+    from quorate.client.core.coordination.scripts import ElectedLeader
     from quorate.client.core.errors import (
         AccessError,
         AuthenticationError,
         ClerkError,
         CommandError,
+        LockLostError,
+        LockTimeoutError,
         NoPermissionError,
         NotExecutedError,
         OutcomeUnknownError,
@@ -82,6 +87,9 @@ __all__ = [
     "AccessError",
     "Async",
     "AsyncClerk",
+    "AsyncElection",
+    "AsyncHeldLock",
+    "AsyncLock",
     "AsyncSubscription",
     "AsyncTransaction",
     "AuthenticationError",
@@ -94,10 +102,16 @@ __all__ = [
     "CommandError",
     "Coordinates",
     "DistinctHandle",
+    "ElectedLeader",
+    "Election",
     "HashHandle",
+    "HeldLock",
     "InAsyncTransaction",
     "InTransaction",
     "ListHandle",
+    "Lock",
+    "LockLostError",
+    "LockTimeoutError",
     "MessageGap",
     "Nearby",
     "NoPermissionError",
@@ -140,6 +154,8 @@ _HOMES = (
     "client.clerk.handles.source",
     "client.clerk.transactions",
     "client.clerk.subscriptions",
+    "client.clerk.locks.blocking",
+    "client.clerk.locks.asynchronous",
     "client.clerk.blocking",
     "client.clerk.asynchronous",
     "server.replicated_machine",

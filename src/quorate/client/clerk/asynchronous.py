@@ -10,6 +10,8 @@ from typing import Any, Self, TypeVar
 from quorate.client.clerk.async_driver import AsyncDriver, loop_time_us
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.handles.modes import Async
+from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncLock
+from quorate.client.clerk.locks.driver import KeeperDriver
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.transactions import AsyncTransaction, run_async_transaction
 from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
@@ -17,6 +19,7 @@ from quorate.client.connection.access import Access
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
+from quorate.client.core.coordination.contender import lock_terms
 from quorate.client.core.settings import ClerkSettings
 
 Result = TypeVar("Result")
@@ -41,13 +44,13 @@ class AsyncClerk(BaseClerk[Async]):
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._driver = AsyncDriver(servers, access, settings)
         self._waiting = AsyncWaitingDriver(self._driver, servers, access, settings)
+        self._keeper = KeeperDriver(servers, access, settings)
         self._arguments = servers, access, settings
 
     def __getstate__(self) -> dict[str, Any]:
         """Leaves the drivers out: a copy gets its own connections and sessions."""
-        return {
-            name: value for name, value in vars(self).items() if name not in {"_driver", "_waiting"}
-        }
+        drivers = {"_driver", "_waiting", "_keeper"}
+        return {name: value for name, value in vars(self).items() if name not in drivers}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
@@ -107,10 +110,31 @@ class AsyncClerk(BaseClerk[Async]):
 
         return await run_async_transaction(change, execute)
 
+    def lock(
+        self, name: bytes | str, *, ttl: float = 10, timeout: float | None = None
+    ) -> AsyncLock:
+        """Returns the lock of this name, for `async with`. It is granted in order of arrival.
+
+        Its lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait;
+        0 tries once.
+        """
+        return AsyncLock(lock_terms(name, 1, ttl), timeout, self._keeper)
+
+    def semaphore(
+        self, name: bytes | str, limit: int, *, ttl: float = 10, timeout: float | None = None
+    ) -> AsyncLock:
+        """Like `lock`, but up to `limit` contenders hold it at a time."""
+        return AsyncLock(lock_terms(name, limit, ttl), timeout, self._keeper)
+
+    def election(self, name: bytes | str, *, ttl: float = 10) -> AsyncElection:
+        """Returns the election of this name. A leader that dies is replaced after `ttl` seconds."""
+        return AsyncElection(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
+
     async def close(self) -> None:
-        """Closes the connections. Calls in progress end as if they had timed out."""
+        """Releases all locks and disconnects. Calls in progress end as if they had timed out."""
         await self._driver.close()
         await self._waiting.close()
+        await self._keeper.close()
 
     async def __aenter__(self) -> Self:
         return self

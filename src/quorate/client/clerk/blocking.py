@@ -6,6 +6,8 @@ from typing import Any, Self, TypeVar
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.blocking_driver import BlockingDriver
 from quorate.client.clerk.handles.modes import Blocking
+from quorate.client.clerk.locks.blocking import Election, Lock
+from quorate.client.clerk.locks.thread import KeeperThread
 from quorate.client.clerk.subscriptions import Subscription
 from quorate.client.clerk.transactions import Transaction, run_transaction
 from quorate.client.clerk.waiting_drivers import BlockingWaitingDriver
@@ -13,6 +15,7 @@ from quorate.client.connection.access import Access
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
+from quorate.client.core.coordination.contender import lock_terms
 from quorate.client.core.settings import ClerkSettings
 from quorate.runtime.clock import monotonic_us
 
@@ -66,6 +69,7 @@ class Clerk(BaseClerk[Blocking]):
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._driver = BlockingDriver(servers, access, settings)
         self._waiting = BlockingWaitingDriver(self._driver, servers, access, settings)
+        self._keeper = KeeperThread(servers, access, settings)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
@@ -116,8 +120,27 @@ class Clerk(BaseClerk[Blocking]):
 
         return run_transaction(change, execute)
 
+    def lock(self, name: bytes | str, *, ttl: float = 10, timeout: float | None = None) -> Lock:
+        """Returns the lock of this name, for `with`. It is granted in order of arrival.
+
+        Its lease lasts `ttl` seconds and is renewed in the background. `timeout` limits the wait;
+        0 tries once.
+        """
+        return Lock(lock_terms(name, 1, ttl), timeout, self._keeper)
+
+    def semaphore(
+        self, name: bytes | str, limit: int, *, ttl: float = 10, timeout: float | None = None
+    ) -> Lock:
+        """Like `lock`, but up to `limit` contenders hold it at a time."""
+        return Lock(lock_terms(name, limit, ttl), timeout, self._keeper)
+
+    def election(self, name: bytes | str, *, ttl: float = 10) -> Election:
+        """Returns the election of this name. A leader that dies is replaced after `ttl` seconds."""
+        return Election(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
+
     def close(self) -> None:
-        """Closes the connections. It waits for another thread's call, unless that has `wait`."""
+        """Releases all locks and disconnects. Waits for another thread's call without `wait`."""
+        self._keeper.close()
         self._waiting.close()
         self._driver.close()
 

@@ -17,6 +17,7 @@ from quorate.client.clerk.handles.modes import (
     Mode_co,
 )
 from quorate.client.clerk.handles.source import HandleSource
+from quorate.client.clerk.locks.held import BaseHeldLock, requirement_of
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation, TransactionBasis, publish
 from quorate.client.core.clerk.pending import Pending
@@ -44,6 +45,10 @@ class _BaseTransaction(HandleSource[Mode_co]):
     def publish(self, channel: bytes | str, data: bytes | str) -> Pending[int]:
         """Publishes a message at the commit, and not at all without one."""
         return self._run.change(publish(channel, data))
+
+    def require(self, held: BaseHeldLock) -> None:
+        """Commits only if this lock is still held then; else raises `LockLostError`."""
+        self._run.require(requirement_of(held))
 
 
 class Transaction(_BaseTransaction[InTransaction]):
@@ -120,6 +125,9 @@ def run_transaction(change: Callable[[Transaction], Result], execute_any: Execut
         else:
             if keys := run.unchecked_keys:
                 run.check_types(execute(read_types(keys)))
+            for requirement in run.requirements:
+                if (error := InTransaction(run, execute).read(requirement)) is not None:
+                    raise error
             commit = run.commit()
             if commit is None or execute(commit):
                 return result
@@ -148,6 +156,9 @@ async def run_async_transaction(
         else:
             if keys := run.unchecked_keys:
                 run.check_types(await execute(read_types(keys)))
+            for requirement in run.requirements:
+                if (error := await InAsyncTransaction(run, execute).read(requirement)) is not None:
+                    raise error
             commit = run.commit()
             if commit is None or await execute(commit):
                 return result

@@ -56,6 +56,10 @@ class _WaitingDriver(Generic[Link]):
         self._busy: dict[ClientState, Link] = {}
         self._is_closed = False
 
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed
+
     def _new_link(self) -> Link:
         return self._link_class(self._access, self._settings)
 

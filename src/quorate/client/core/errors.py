@@ -2,7 +2,7 @@
 
 Every exception says whether the operation was executed: after a `NotExecutedError` it was not and
 never will be; after an `OutcomeUnknownError` it was executed once or not at all, and the client
-cannot tell which.
+cannot tell which. Only `LockLostError` is about a lock, not about one call.
 """
 
 import enum
@@ -11,7 +11,7 @@ from quorate.protocol.replies import UNDONE, ErrorReply
 
 
 class ClerkError(Exception):
-    """Base class of the errors of a call: each is a `NotExecutedError` or `OutcomeUnknownError`."""
+    """Base class of `NotExecutedError`, `OutcomeUnknownError` and `LockLostError`."""
 
 
 class NotExecutedError(ClerkError):
@@ -65,6 +65,17 @@ class TooManySessionsError(NotExecutedError):
 
 class TooManyCallsError(NotExecutedError):
     """This Clerk has `ClerkSettings.max_calls` calls in progress; the call was refused at once."""
+
+
+class LockTimeoutError(NotExecutedError):
+    """The lock was not free within the timeout. The contender leaves the queue."""
+
+
+class LockLostError(ClerkError):
+    """The lock is not held any more, so another contender may hold it.
+
+    A transaction that raises this has written nothing.
+    """
 
 
 class OutcomeUnknownError(ClerkError):

@@ -34,9 +34,19 @@ def run_script(
     ]
     if sum(map(len, call)) > LARGEST_REQUEST_BYTES:
         raise too_large("script", LARGEST_REQUEST_BYTES)
-    return Operation(
-        (b"QUORATE.EXEC", b"0", b"%d" % len(call), *call), True, _only_result, is_script=True
-    )
+    return Operation(script_command(call), True, _only_result, is_script=True)
+
+
+def script_command(call: list[bytes]) -> tuple[bytes, ...]:
+    """Returns the transaction that carries a call of `EVAL` or `EVALSHA`."""
+    return (b"QUORATE.EXEC", b"0", b"%d" % len(call), *call)
+
+
+def script_reply(reply: ReceivedReply) -> ReceivedReply:
+    """Returns the script's own reply or error from the reply to `script_command`."""
+    if not isinstance(reply, list) or len(reply) != 1:
+        raise UnexpectedReplyError("expected the reply to one script")
+    return reply[0]
 
 
 def _encode_argument(argument: bytes | str | float) -> bytes:
@@ -48,9 +58,7 @@ def _encode_argument(argument: bytes | str | float) -> bytes:
 
 
 def _only_result(reply: ReceivedReply) -> ScriptResult:
-    if not isinstance(reply, list) or len(reply) != 1:
-        raise UnexpectedReplyError("expected the reply to one script")
-    return _result(reply[0])
+    return _result(script_reply(reply))
 
 
 def _result(reply: ReceivedReply) -> ScriptResult:

@@ -25,7 +25,7 @@ from quorate.client.core.clerk.arguments import encode, too_large
 from quorate.client.core.clerk.operations import Operation, set_command
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.replies import UnexpectedReplyError, strings, value_or_none
-from quorate.client.core.errors import CommandError, PartlyExecutedError, error_of
+from quorate.client.core.errors import ClerkError, CommandError, PartlyExecutedError, error_of
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
@@ -79,6 +79,15 @@ class TransactionRun:
         self._written_types: dict[bytes, bytes] = {}  # after the commands so far
         self._unchecked_types: dict[bytes, bytes] = {}  # needed before the first command
         self._has_ended = False
+        self.requirements: list[Operation[ClerkError | None]] = []
+
+    def require(self, read: Operation[ClerkError | None]) -> None:
+        """Adds a read of collections that comes just before the commit, and may result in an error.
+
+        It comes last so that its keys are watched only briefly.
+        """
+        self._check_allowed(read)
+        self.requirements.append(read)
 
     # ------------------------------------------------------------------ strings
 

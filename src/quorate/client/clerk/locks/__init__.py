@@ -1,0 +1,1 @@
+"""Locks, semaphores and elections of the Clerks. `client.core.coordination` makes the decisions."""

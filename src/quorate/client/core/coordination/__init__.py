@@ -1,0 +1,1 @@
+"""The decisions behind locks, elections and change feeds, without any I/O."""
