@@ -250,7 +250,8 @@ class KeyValueMachine:
         """See `LeveledMachine`."""
         tokens, clock = self._keyspace.tokens, self._keyspace.clock
         tokens.skip(elapsed_ms=date_ms - clock.date_of(clock.now_ms), least=least_token)
-        tokens.take(date_ms)
+        tokens.take(date_ms)  # the cluster's own date may not catch up before the first write
+        self._keyspace.feeds.begin_epochs(date_ms)
 
     @property
     def last_token(self) -> int:

@@ -81,3 +81,15 @@ def test_a_new_history_with_a_slow_clock_and_a_low_bound_lowers_no_token():
     first = take(server)
     server.machine.begin_history(date_ms=0, least_token=5)
     assert take(server) > first
+
+
+def test_each_new_history_of_one_state_gives_a_feed_a_greater_epoch():
+    def epoch_of(server):
+        return int(server.read("QUORATE.FEED", "POSITION", "quorate:feed:")[0].split(b"-")[0])
+
+    old = Server()
+    old.write("QUORATE.FEED", "ADD", "quorate:feed:", "", 10)
+    first, second = old.restart(), old.restart()
+    first.machine.begin_history(date_ms=START_MS + 1, least_token=0)
+    second.machine.begin_history(date_ms=START_MS + 2, least_token=0)
+    assert epoch_of(old) < epoch_of(first) < epoch_of(second)
