@@ -128,12 +128,14 @@ def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_p
             earlier = old.call("QUORATE.SESSION")
             assert old.call("ONCE", earlier, 1, 0, "INCR", "n") == 1
             old.call("ACL", "SETUSER", "ann", "on", ">secret", "+@all", "~*")
+            old.call("QUORATE.FEED", "ADD", "quorate:feed:t", "t", 10)
             old.call("SET", "tick", "", "PX", 10**9)
             date_ms = old.call("PEXPIRETIME", "tick") - 10**9 + 10
             old.call("SET", "tock", "", "PX", 50)
             eventually(lambda: old.call("GET", "tock") is None, "the cluster's date has gone on")
             old.call("FLUSHALL")
             later = old.call("QUORATE.SESSION")
+            token = int(old.call("QUORATE.TOKEN"))
             last = cluster.status(1).commit_index
         eventually(lambda: cluster.status(1).archive.restorable_index >= last, "it is archived")
     date = datetime.fromtimestamp(date_ms / 1000, UTC)
@@ -150,6 +152,8 @@ def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_p
             refusal = new.call("ONCE", session, 2, 0, "INCR", "n")
             assert isinstance(refusal, ErrorReply)
             assert refusal.code == "SESSIONEXPIRED"
+        last_id = new.call("QUORATE.FEED", "POSITION", "quorate:feed:t")[0]
+        assert token < int(last_id.split(b"-")[0]) < int(new.call("QUORATE.TOKEN"))
         assert not isinstance(new.call("AUTH", "ann", "secret"), ErrorReply)
 
 
