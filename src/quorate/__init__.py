@@ -31,6 +31,8 @@ from quorate import compilation, old_paths  # noqa: F401 - first: they choose ho
 if TYPE_CHECKING:
     from quorate.client.clerk.asynchronous import AsyncClerk
     from quorate.client.clerk.blocking import Clerk
+    from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
+    from quorate.client.clerk.feeds.mirrors import AsyncMirror, Mirror
     from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle
     from quorate.client.clerk.handles.hashes import HashHandle
     from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
@@ -64,20 +66,25 @@ if TYPE_CHECKING:
         LockLostError,
         LockTimeoutError,
         NoPermissionError,
+        NoSuchFeedError,
         NotExecutedError,
         OutcomeUnknownError,
         OutOfMemoryError,
         PartlyExecutedError,
+        PositionTooOldError,
         ReplyLostError,
         ScriptError,
         SessionExpiredError,
         SessionMisusedError,
+        StaleMirrorError,
         TlsError,
         TooManyCallsError,
         TooManySessionsError,
         UnavailableError,
         WrongClusterError,
     )
+    from quorate.client.core.feeds.changes import Change, FeedInfo, Position
+    from quorate.client.core.feeds.listing import Listing
     from quorate.client.core.pipelines.subscriber import MessageGap
     from quorate.client.core.settings import ClerkSettings
     from quorate.client.redis_py.blocking import Redis as Redis
@@ -86,14 +93,18 @@ if TYPE_CHECKING:
 __all__ = [
     "AccessError",
     "Async",
+    "AsyncChanges",
     "AsyncClerk",
     "AsyncElection",
     "AsyncHeldLock",
     "AsyncLock",
+    "AsyncMirror",
     "AsyncSubscription",
     "AsyncTransaction",
     "AuthenticationError",
     "Blocking",
+    "Change",
+    "Changes",
     "ChannelMessage",
     "ClaimedItems",
     "Clerk",
@@ -104,17 +115,21 @@ __all__ = [
     "DistinctHandle",
     "ElectedLeader",
     "Election",
+    "FeedInfo",
     "HashHandle",
     "HeldLock",
     "InAsyncTransaction",
     "InTransaction",
     "ListHandle",
+    "Listing",
     "Lock",
     "LockLostError",
     "LockTimeoutError",
     "MessageGap",
+    "Mirror",
     "Nearby",
     "NoPermissionError",
+    "NoSuchFeedError",
     "NotExecutedError",
     "OutOfMemoryError",
     "OutcomeUnknownError",
@@ -122,6 +137,8 @@ __all__ = [
     "Pending",
     "PendingItem",
     "PlacesHandle",
+    "Position",
+    "PositionTooOldError",
     "ReplicatedMachine",
     "ReplyLostError",
     "Scored",
@@ -130,6 +147,7 @@ __all__ = [
     "SessionMisusedError",
     "SetHandle",
     "SortedSetHandle",
+    "StaleMirrorError",
     "StreamHandle",
     "StreamItem",
     "Subscription",
@@ -156,6 +174,10 @@ _HOMES = (
     "client.clerk.subscriptions",
     "client.clerk.locks.blocking",
     "client.clerk.locks.asynchronous",
+    "client.core.feeds.changes",
+    "client.core.feeds.listing",
+    "client.clerk.feeds.iterators",
+    "client.clerk.feeds.mirrors",
     "client.clerk.blocking",
     "client.clerk.asynchronous",
     "server.replicated_machine",

@@ -9,6 +9,7 @@ from typing import Any, Self, TypeVar
 
 from quorate.client.clerk.async_driver import AsyncDriver, loop_time_us
 from quorate.client.clerk.base import BaseClerk, Builder
+from quorate.client.clerk.feeds.methods import AsyncFeedMethods
 from quorate.client.clerk.handles.modes import Async
 from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncLock
 from quorate.client.clerk.locks.driver import KeeperDriver
@@ -26,7 +27,7 @@ Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
 
 
-class AsyncClerk(BaseClerk[Async]):
+class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
     """An asyncio client of a cluster. Reads are linearizable; writes are executed at most once.
 
         async with AsyncClerk("db1:7001,db2:7001,db3:7001") as clerk:

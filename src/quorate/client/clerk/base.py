@@ -27,6 +27,8 @@ from quorate.client.connection.environment import default_access, default_urls
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.script_run import ScriptResult, run_script
+from quorate.client.core.feeds import commands as feed_commands
+from quorate.client.core.feeds.changes import FeedInfo
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.core.urls import parse_urls
 
@@ -217,6 +219,30 @@ class BaseClerk(HandleSource[Mode_co]):
     ) -> Timed[int]:
         """Sends a message to the subscribers of `channel` on all nodes; returns their number."""
         return operations.publish(channel, data), timeout
+
+    @ClerkMethod
+    def create_feed(
+        self,
+        prefix: bytes | str,
+        *,
+        max_length: int = feed_commands.DEFAULT_MAX_LENGTH,
+        timeout: float | None = None,
+    ) -> Timed[bool]:
+        """Records the last `max_length` changes below `prefix`; returns whether the feed is new.
+
+        An existing feed keeps its positions and gets this length.
+        """
+        return feed_commands.create_feed(prefix, max_length), timeout
+
+    @ClerkMethod
+    def delete_feed(self, prefix: bytes | str, *, timeout: float | None = None) -> Timed[bool]:
+        """Deletes the feed that `create_feed` has made for `prefix`; returns whether it existed."""
+        return feed_commands.delete_feed(prefix), timeout
+
+    @ClerkMethod
+    def feeds(self, *, timeout: float | None = None) -> Timed[list[FeedInfo]]:
+        """Describes all feeds."""
+        return feed_commands.list_feeds(), timeout
 
     @overload
     def scan(

@@ -5,6 +5,7 @@ from typing import Any, Self, TypeVar
 
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.blocking_driver import BlockingDriver
+from quorate.client.clerk.feeds.methods import FeedMethods
 from quorate.client.clerk.handles.modes import Blocking
 from quorate.client.clerk.locks.blocking import Election, Lock
 from quorate.client.clerk.locks.thread import KeeperThread
@@ -23,7 +24,7 @@ Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
 
 
-class Clerk(BaseClerk[Blocking]):
+class Clerk(BaseClerk[Blocking], FeedMethods):
     """A blocking client of a cluster. Reads are linearizable; writes are executed at most once.
 
         with Clerk("db1:7001,db2:7001,db3:7001") as clerk:

@@ -5,10 +5,12 @@ import random
 import weakref
 from collections import deque
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Generic, TypeVar
 
 from quorate.client.clerk.async_driver import AsyncDriver
 from quorate.client.clerk.blocking_driver import BlockingDriver
+from quorate.client.clerk.cancel_scope import CancelScope
 from quorate.client.clerk.links import AsyncClerkLink, BlockingClerkLink
 from quorate.client.connection.access import Access
 from quorate.client.core.clerk.operations import Operation
@@ -113,13 +115,16 @@ class BlockingWaitingDriver(_WaitingDriver[BlockingClerkLink]):
         if self._driver.core.pin.cluster is None or self._process != os.getpid():
             self._driver.execute(FIND_CLUSTER, timeout)  # it refuses a forked process
 
-    def execute(self, operation: Operation[Result], timeout: float | None) -> Result:
+    def execute(
+        self, operation: Operation[Result], timeout: float | None, scope: CancelScope | None = None
+    ) -> Result:
         self._find_cluster(timeout)
         state, link = self._borrow(timeout)
         try:
             call = state.call([list(operation.arguments)], monotonic_us(), is_linked=link.is_open)
             self._check_open()  # after `call`, which forgets an earlier `cancel`
-            (reply,) = blocking.execute(call, state, link)
+            with _cancellable(scope, state, link.close):
+                (reply,) = blocking.execute(call, state, link)
         except NodeRefusalError as refusal:
             reply = refusal
         finally:
@@ -162,12 +167,15 @@ class AsyncWaitingDriver(_WaitingDriver[AsyncClerkLink]):
             await self._driver.execute(FIND_CLUSTER, seconds)
         self._check_open()
 
-    async def execute(self, operation: Operation[Result], seconds: float | None) -> Result:
+    async def execute(
+        self, operation: Operation[Result], seconds: float | None, scope: CancelScope | None = None
+    ) -> Result:
         await self._find_cluster(seconds)
         state, link = self._borrow(seconds)
         try:
             call = state.call([list(operation.arguments)], monotonic_us(), is_linked=link.is_open)
-            (reply,) = await asynchronous.execute(call, state, link)
+            with _cancellable(scope, state, link.abort):
+                (reply,) = await asynchronous.execute(call, state, link)
         except NodeRefusalError as refusal:
             reply = refusal
         finally:
@@ -193,6 +201,16 @@ class AsyncWaitingDriver(_WaitingDriver[AsyncClerkLink]):
             await link.close()
         for subscriber in list(self._subscribers):
             await subscriber.close()
+
+
+def _cancellable(
+    scope: CancelScope | None, state: ClientState, drop_link: Callable[[], None]
+) -> AbstractContextManager[None]:
+    def interrupt() -> None:
+        state.cancel(monotonic_us())
+        drop_link()
+
+    return nullcontext() if scope is None else scope.covering(interrupt)
 
 
 def _check(request: SubscriberRequest) -> None:

@@ -78,6 +78,18 @@ class LockLostError(ClerkError):
     """
 
 
+class NoSuchFeedError(NotExecutedError):
+    """No feed covers the prefix, or the reader's feed was deleted."""
+
+
+class PositionTooOldError(NotExecutedError):
+    """The feed does not have all changes after a position. Start again from a `listing`."""
+
+
+class StaleMirrorError(NotExecutedError):
+    """A mirror is older than its `max_age`, cannot read its feed, or is closed."""
+
+
 class OutcomeUnknownError(ClerkError):
     """The write was executed once or not at all, and the client cannot tell which.
 
@@ -141,6 +153,7 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "BUSYGROUP": (Meaning.INVALID, CommandError),
     "BUSYKEY": (Meaning.INVALID, CommandError),
     "UNBLOCKED": (Meaning.INVALID, CommandError),
+    "NOFEED": (Meaning.INVALID, NoSuchFeedError),
     "OOM": (Meaning.INVALID, OutOfMemoryError),
     "NOAUTH": (Meaning.INVALID, AuthenticationError),
     "WRONGPASS": (Meaning.INVALID, AuthenticationError),

@@ -31,6 +31,7 @@ _HANDLING = (
     | dict.fromkeys([*SLOW_READS, b"PING", b"ECHO"], Handling.READ)
     | dict.fromkeys(MAY_BLOCK, Handling.BLOCKING)
 )
+_FEED_READS = frozenset({b"LIST", b"POSITION"})
 
 
 def handling_of(arguments: Words) -> Handling:
@@ -38,6 +39,8 @@ def handling_of(arguments: Words) -> Handling:
     handling = _HANDLING.get(arguments[0].upper(), Handling.WRITE)
     if handling is Handling.BLOCKING and blocking_command(arguments) is None:
         return Handling.READ if arguments[0].upper() == b"XREAD" else Handling.WRITE
+    if arguments[0].upper() == b"QUORATE.FEED" and len(arguments) > 1:
+        return Handling.READ if arguments[1].upper() in _FEED_READS else Handling.WRITE
     return handling
 
 

@@ -1,0 +1,167 @@
+"""The methods by which the Clerks read feeds."""
+
+# Operations have a `timeout`, because only the Clerk can tell whether a write was executed.
+# ruff: noqa: ASYNC109
+
+import math
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+from quorate.client.clerk.feeds.consumers import (
+    AsyncHandler,
+    Handler,
+    run_async_consumer,
+    run_consumer,
+)
+from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
+from quorate.client.clerk.feeds.mirrors import DEFAULT_MAX_AGE_S, AsyncMirror, Mirror, load_mirror
+from quorate.client.clerk.feeds.runners import AsyncRunner, BlockingRunner
+from quorate.client.clerk.transactions import AsyncTransaction, Transaction
+from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver, BlockingWaitingDriver
+from quorate.client.core.feeds.changes import Position, as_position
+from quorate.client.core.feeds.commands import encode_prefix
+from quorate.client.core.feeds.consumer import Consumer
+from quorate.client.core.feeds.listing import Listing, list_values
+from quorate.client.core.feeds.reader import open_reader
+
+Result = TypeVar("Result")
+
+
+class FeedMethods:
+    """A base of `Clerk`. In each method, `timeout` limits how long no node may serve it."""
+
+    _waiting: BlockingWaitingDriver
+
+    def transaction(
+        self, change: Callable[[Transaction], Result], *, timeout: float | None = None
+    ) -> Result:
+        raise NotImplementedError
+
+    def changes(
+        self,
+        prefix: bytes | str,
+        *,
+        after: Position | str | bytes | None = None,
+        wait: float = math.inf,
+        timeout: float | None = None,
+    ) -> Changes:
+        """Returns the changes below `prefix` after a position, by default those after this call.
+
+        The iteration ends after `wait` seconds without a change.
+
+        Raises:
+            NoSuchFeedError: no feed covers the prefix.
+            PositionTooOldError: the feed does not have all changes after the position.
+        """
+        runner = BlockingRunner(self._waiting, timeout)
+        reader = runner.run(open_reader(encode_prefix(prefix), as_position("after", after)))
+        return Changes(runner, reader, wait)
+
+    def listing(self, prefix: bytes | str, *, timeout: float | None = None) -> Listing:
+        """Returns the strings below `prefix` as they were at one position, and that position.
+
+        Keys of other types are left out. A feed must cover the prefix.
+        """
+        runner = BlockingRunner(self._waiting, timeout)
+        values, reader = runner.run(list_values(encode_prefix(prefix)))
+        return Listing(values, reader.position)
+
+    def mirror(
+        self,
+        prefix: bytes | str,
+        *,
+        max_age: float = DEFAULT_MAX_AGE_S,
+        timeout: float | None = None,
+    ) -> Mirror:
+        """Returns a mapping of the strings below `prefix` that stays current until it is closed.
+
+        Reading it raises `StaleMirrorError` while it may be more than `max_age` seconds old.
+        """
+        runner = BlockingRunner(self._waiting, timeout)
+        state = runner.run(load_mirror(encode_prefix(prefix), max_age))
+        return Mirror(runner.with_timeout(None), state, max_age)
+
+    def consume(
+        self,
+        prefix: bytes | str,
+        name: bytes | str,
+        handle: Handler,
+        *,
+        start: Position | str | bytes | None = None,
+        wait: float = math.inf,
+        timeout: float | None = None,
+    ) -> int:
+        """Runs `handle(t, change)` in a transaction for each change below `prefix`, exactly once.
+
+        The transaction also stores the position of the consumer `name`. A new consumer begins after
+        `start`, by default at the oldest change in the feed. Returns the number of changes that it
+        has handled, after `wait` seconds without one or when the Clerk is closed.
+
+        If `handle` raises an exception, this raises it, and the next call begins with that change.
+        """
+        consumer = Consumer(encode_prefix(prefix), name, as_position("start", start))
+        runner = BlockingRunner(self._waiting, timeout)
+        transact = partial(self.transaction, timeout=timeout)
+        return run_consumer(consumer, handle, wait, runner, transact)
+
+
+class AsyncFeedMethods:
+    """A base of `AsyncClerk`, with the methods of `FeedMethods`."""
+
+    _waiting: AsyncWaitingDriver
+
+    async def transaction(
+        self,
+        change: Callable[[AsyncTransaction], Awaitable[Result]],
+        *,
+        timeout: float | None = None,
+    ) -> Result:
+        raise NotImplementedError
+
+    async def changes(
+        self,
+        prefix: bytes | str,
+        *,
+        after: Position | str | bytes | None = None,
+        wait: float = math.inf,
+        timeout: float | None = None,
+    ) -> AsyncChanges:
+        """Like `Clerk.changes`: `async for change in await clerk.changes(prefix)`."""
+        runner = AsyncRunner(self._waiting, timeout)
+        reader = await runner.run(open_reader(encode_prefix(prefix), as_position("after", after)))
+        return AsyncChanges(runner, reader, wait)
+
+    async def listing(self, prefix: bytes | str, *, timeout: float | None = None) -> Listing:
+        """Like `Clerk.listing`."""
+        runner = AsyncRunner(self._waiting, timeout)
+        values, reader = await runner.run(list_values(encode_prefix(prefix)))
+        return Listing(values, reader.position)
+
+    async def mirror(
+        self,
+        prefix: bytes | str,
+        *,
+        max_age: float = DEFAULT_MAX_AGE_S,
+        timeout: float | None = None,
+    ) -> AsyncMirror:
+        """Like `Clerk.mirror`: `async with await clerk.mirror(prefix) as values`."""
+        runner = AsyncRunner(self._waiting, timeout)
+        state = await runner.run(load_mirror(encode_prefix(prefix), max_age))
+        return AsyncMirror(runner.with_timeout(None), state, max_age)
+
+    async def consume(
+        self,
+        prefix: bytes | str,
+        name: bytes | str,
+        handle: AsyncHandler,
+        *,
+        start: Position | str | bytes | None = None,
+        wait: float = math.inf,
+        timeout: float | None = None,
+    ) -> int:
+        """Like `Clerk.consume`, with `await handle(t, change)`."""
+        consumer = Consumer(encode_prefix(prefix), name, as_position("start", start))
+        runner = AsyncRunner(self._waiting, timeout)
+        transact = partial(self.transaction, timeout=timeout)
+        return await run_async_consumer(consumer, handle, wait, runner, transact)

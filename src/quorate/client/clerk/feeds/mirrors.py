@@ -1,0 +1,279 @@
+"""What `mirror` returns: a mapping that a thread or a task keeps current."""
+
+import asyncio
+import contextlib
+import math
+import os
+import threading
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from typing import Generic, Self
+
+from quorate.client.clerk.feeds.iterators import Runner
+from quorate.client.clerk.feeds.runners import AsyncRunner, BlockingRunner, countdown
+from quorate.client.core.clerk.arguments import encode, encode_float
+from quorate.client.core.errors import (
+    AccessError,
+    ClerkError,
+    NoSuchFeedError,
+    NotExecutedError,
+    StaleMirrorError,
+)
+from quorate.client.core.feeds import commands
+from quorate.client.core.feeds.changes import Position, as_position
+from quorate.client.core.feeds.commands import FeedRange, Plan
+from quorate.client.core.feeds.listing import Listing
+from quorate.client.core.feeds.mirror import MirrorState
+from quorate.client.core.feeds.reader import MAX_WAIT_S
+from quorate.client.drivers.blocking import STOP_TIMEOUT_S
+from quorate.client.drivers.notices import log
+from quorate.runtime.clock import monotonic_us
+
+DEFAULT_MAX_AGE_S = 30.0
+MIN_MAX_AGE_S = 2 * MAX_WAIT_S + 1
+"""An idle mirror is confirmed at the end of each wait, as of the beginning of that wait."""
+RETRY_PAUSE_S = 1.0
+
+
+def load_mirror(prefix: bytes, max_age: float) -> Plan[MirrorState]:
+    """Checks the arguments of a mirror, and lists its first values."""
+    encode_float("max_age", max_age)
+    if max_age < MIN_MAX_AGE_S:
+        raise ValueError(f"max_age must be at least {MIN_MAX_AGE_S:g} seconds; got {max_age}")
+    state = MirrorState(prefix)
+    for _ in range(2):  # the listing may take longer than `max_age`; the read after it is short
+        state.apply((yield from state.fetch(monotonic_us(), 0)))
+    return state
+
+
+class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
+    def __init__(self, runner: Runner, state: MirrorState, max_age: float) -> None:
+        self._runner: Runner = runner
+        self._state = state
+        self._max_age = max_age
+        self._updated = threading.Condition()
+        self._failure: ClerkError | None = None
+        self._process = os.getpid()
+
+    @property
+    def position(self) -> Position:
+        """Where the mirror is in its feed."""
+        with self._updated:
+            return self._state.position
+
+    @property
+    def age(self) -> float:
+        """The mirror has every write that was completed more than this many seconds ago."""
+        return (monotonic_us() - self._state.confirmed_at) / 1e6
+
+    def snapshot(self) -> Listing:
+        """Returns a copy of all values, as they were at one position, and that position."""
+        self._check_current()
+        with self._updated:
+            return Listing(dict(self._state.values), self._state.position)
+
+    def __getitem__(self, key: bytes | str) -> bytes:
+        self._check_current()
+        with self._updated:
+            return self._state.values[encode("key", key)]
+
+    def __len__(self) -> int:
+        self._check_current()
+        with self._updated:
+            return len(self._state.values)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.snapshot().values)
+
+    def items(self) -> ItemsView[bytes, bytes]:
+        """Returns the items of a snapshot."""
+        return self.snapshot().values.items()
+
+    def values(self) -> ValuesView[bytes]:
+        """Returns the values of a snapshot."""
+        return self.snapshot().values.values()
+
+    def __repr__(self) -> str:
+        return (
+            f"<{type(self).__name__} of {len(self._state.values)} keys at {self._state.position}>"
+        )
+
+    def _check_current(self) -> None:
+        if self._process != os.getpid():
+            raise RuntimeError("a mirror belongs to the process that made it: make another here")
+        failure = self._failure
+        if self._runner.is_closed:
+            raise StaleMirrorError("the mirror or its Clerk is closed")
+        if isinstance(failure, NoSuchFeedError | AccessError):
+            raise StaleMirrorError(f"the mirror cannot read its feed: {failure}")
+        if self.age > self._max_age:
+            cause = failure or "no node serves, or the mirror cannot keep up"
+            raise StaleMirrorError(f"the mirror may be {self.age:.0f} s old: {cause}")
+
+    def _update(self) -> Plan[bool]:
+        """Waits for changes and applies them; returns False after a failure."""
+        try:
+            update = yield from self._state.fetch(monotonic_us(), math.inf)
+        except ClerkError as error:
+            if self._failure is None and not self._runner.is_closed:
+                log.warning("a mirror cannot read its feed, and keeps trying: %s", error)
+            self._failure = error
+            return False
+        with self._updated:
+            self._state.apply(update)
+            self._failure = None
+        return True
+
+    def _reached(self, position: Position | str | None) -> Plan[Callable[[], bool]]:
+        """Returns the condition for which `catch_up` waits."""
+        state, began_at = self._state, monotonic_us()
+        self._check_current()
+        target = as_position("position", position)
+        if target is None:
+            with contextlib.suppress(
+                NotExecutedError
+            ):  # the wait reports what keeps the mirror back
+                present: FeedRange = yield commands.read_range(state.stream)
+                target = present.last
+        # The time also covers a position of another feed or epoch.
+        return lambda: (
+            state.confirmed_at > began_at or (target is not None and state.has_reached(target))
+        )
+
+    def _changed(self, since: Position | str | None) -> Callable[[], bool]:
+        """Returns the condition for which `wait_for_change` waits."""
+        position = as_position("since", since) or self.position
+        return lambda: self._state.has_changed(position)
+
+    def _pauses(
+        self, condition: Callable[[], bool], seconds: Callable[[], float]
+    ) -> Iterator[float]:
+        """Yields how long to wait for an update, until the condition holds or the time is up."""
+        self._check_current()
+        while not condition() and (left := seconds()):
+            yield max(0, min(left, self._max_age - self.age, threading.TIMEOUT_MAX))
+            self._check_current()
+
+
+class Mirror(_BaseMirror[BlockingRunner]):
+    """The strings below a prefix, as a read-only mapping that a thread keeps current.
+
+    A transaction's changes appear together. Two lookups may see different positions; `snapshot`,
+    `items` and `values` see one. Any thread may use it.
+
+    Reading or waiting raises `StaleMirrorError` while the mirror is older than its `max_age`, while
+    its feed is missing or forbidden, and when it is closed.
+    """
+
+    def __init__(self, runner: BlockingRunner, state: MirrorState, max_age: float) -> None:
+        super().__init__(runner, state, max_age)
+        self._thread = threading.Thread(target=self._follow, name="quorate mirror", daemon=True)
+        self._thread.start()
+
+    def catch_up(self, position: Position | str | None = None, *, wait: float = math.inf) -> bool:
+        """Waits until the mirror has reached a position; returns False after `wait` seconds.
+
+        Without a position, it waits for all writes that were completed before this call.
+        """
+        seconds_left = countdown(wait)
+        runner = self._runner.with_timeout(min(wait, self._max_age))
+        return self._wait_until(runner.run(self._reached(position)), seconds_left)
+
+    def wait_for_change(
+        self, since: Position | str | None = None, *, wait: float = math.inf
+    ) -> bool:
+        """Waits until a key has changed after a position, by default the mirror's present one.
+
+        Returns False after `wait` seconds without a change.
+        """
+        return self._wait_until(self._changed(since), countdown(wait))
+
+    def close(self) -> None:
+        """Stops the updates. Closing the Clerk does that too."""
+        if self._process == os.getpid():
+            self._runner.close()
+            self._notify()
+            self._thread.join(STOP_TIMEOUT_S)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _wait_until(self, condition: Callable[[], bool], seconds: Callable[[], float]) -> bool:
+        with self._updated:
+            for pause in self._pauses(condition, seconds):
+                self._updated.wait(pause)
+            return condition()
+
+    def _notify(self) -> None:
+        with self._updated:
+            self._updated.notify_all()
+
+    def _follow(self) -> None:
+        while not self._runner.is_closed:
+            is_updated = self._runner.run(self._update())
+            self._notify()
+            if not is_updated:
+                with self._updated:
+                    self._updated.wait_for(lambda: self._runner.is_closed, RETRY_PAUSE_S)
+        self._notify()
+
+
+class AsyncMirror(_BaseMirror[AsyncRunner]):
+    """A `Mirror` that a task keeps current. Reads are not awaited."""
+
+    def __init__(self, runner: AsyncRunner, state: MirrorState, max_age: float) -> None:
+        super().__init__(runner, state, max_age)
+        self._wake = asyncio.Event()
+        self._task = asyncio.create_task(self._follow(), name="quorate mirror")
+        self._task.add_done_callback(lambda _: self._wake.set())
+
+    async def catch_up(
+        self, position: Position | str | None = None, *, wait: float = math.inf
+    ) -> bool:
+        """Waits until the mirror has reached a position; returns False after `wait` seconds.
+
+        Without a position, it waits for all writes that were completed before this call.
+        """
+        seconds_left = countdown(wait)
+        runner = self._runner.with_timeout(min(wait, self._max_age))
+        return await self._wait_until(await runner.run(self._reached(position)), seconds_left)
+
+    async def wait_for_change(
+        self, since: Position | str | None = None, *, wait: float = math.inf
+    ) -> bool:
+        """Waits until a key has changed after a position, by default the mirror's present one.
+
+        Returns False after `wait` seconds without a change.
+        """
+        return await self._wait_until(self._changed(since), countdown(wait))
+
+    async def close(self) -> None:
+        """Stops the updates. Closing the Clerk does that too."""
+        self._runner.close()
+        self._task.cancel()
+        await asyncio.wait([self._task])
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def _wait_until(
+        self, condition: Callable[[], bool], seconds: Callable[[], float]
+    ) -> bool:
+        for pause in self._pauses(condition, seconds):
+            self._wake.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await self._wake.wait()
+        return condition()
+
+    async def _follow(self) -> None:
+        while not self._runner.is_closed:
+            is_updated = await self._runner.run(self._update())
+            self._wake.set()
+            if not is_updated and not self._runner.is_closed:
+                await asyncio.sleep(RETRY_PAUSE_S)

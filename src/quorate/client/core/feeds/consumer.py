@@ -1,0 +1,146 @@
+"""Decides which change a named consumer handles next, so that each takes effect once.
+
+The consumer's position is a key. The transaction that handles a change reads that key, and runs
+the handler and moves the position only if it finds what this process has seen last. So of two
+processes with one name, only one commits each change; the other learns the new position.
+
+A flush removes the position together with the results. The consumer then continues at the flush,
+which leaves the same data as if it had handled the earlier changes before the flush.
+"""
+
+from collections import deque
+
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.arguments import encode
+from quorate.client.core.errors import PositionTooOldError
+from quorate.client.core.feeds.changes import Change, Position, position_before
+from quorate.client.core.feeds.commands import Plan
+from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader, open_reader
+
+MAX_UNSAVED_ENTRIES = 1000
+"""After passing this many changes of other keys, or a quarter of the feed, the position is saved.
+
+Otherwise a consumer of quiet keys would fall out of a busy feed at its next restart.
+"""
+
+
+class Consumer:
+    """One process's view of a consumer.
+
+    For each change from `next_change`, a driver runs a transaction that reads `key`. If it finds
+    `stored`, it runs the handler and sets `key` to the change's position. Then the driver calls
+    `note_transaction`.
+
+    Attributes:
+        key: holds the position as text.
+        stored: the value of that key when it was last seen.
+    """
+
+    def __init__(
+        self,
+        prefix: bytes,
+        name: bytes | str,
+        start: Position | None,
+        page_entries: int = PAGE_ENTRIES,
+    ) -> None:
+        encoded = encode("name", name)
+        if not encoded or b":" in encoded:
+            raise ValueError(f"a consumer's name must not be empty or contain ':'; got {name!r}")
+        self.key = b"quorate:consumer:%b:%b" % (encoded, prefix)
+        self.stored: bytes | None = None
+        self._prefix = prefix
+        self._start = start
+        self._page_entries = page_entries
+        self._reader: FeedReader | None = None
+        self._changes: deque[Change] = deque()
+        self._saved: Position | None = None  # `stored` as a position
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the last read has reached the end of the feed."""
+        return self._reader is not None and self._reader.is_current
+
+    def next_change(self, wait_s: float) -> Plan[Change | None]:
+        """Returns the first change after the stored position; None if one read has found none.
+
+        Raises:
+            PositionTooOldError: the feed does not have that change.
+        """
+        if not self._changes:
+            try:
+                yield from self._read(wait_s)
+            except PositionTooOldError as error:
+                self._reader = None
+                if (yield operations.get_or_none(self.key)) == self.stored:
+                    raise PositionTooOldError(
+                        f"{error}. The consumer's position is the key {self.key!r}: set it to the "
+                        "position at which to continue"
+                    ) from None
+                # Another process with this name is further ahead.
+        return self._changes[0] if self._changes else None
+
+    def note_transaction(self, found: bytes | None) -> bool:
+        """Takes what a completed transaction has read; returns whether it handled the change."""
+        if found != self.stored:
+            self._follow(found)
+            return False
+        self._note_saved(self._changes.popleft().position)
+        return True
+
+    def _note_saved(self, position: Position) -> None:
+        self.stored, self._saved = str(position).encode(), position
+
+    def _follow(self, found: bytes | None) -> None:
+        """Continues from a value of `key` that this process has not written."""
+        if found is not None and self._reader is not None and self._saved is not None:
+            position = self._parse(found)
+            if self._saved <= position <= self._reader.position:
+                self.stored, self._saved = found, position
+                while self._changes and self._changes[0].position <= position:
+                    self._changes.popleft()
+                return
+        self._reader = None
+        self._changes.clear()
+
+    def _read(self, wait_s: float) -> Plan[None]:
+        if self._reader is None:
+            self._reader = yield from self._open()
+        reader = self._reader
+        self._changes += yield from reader.read(wait_s)
+        unsaved = reader.position.counter - (self._saved.counter if self._saved else 0)
+        limit = min(MAX_UNSAVED_ENTRIES, reader.feed.max_length // 4)
+        if not self._changes and unsaved > limit:
+            if (yield operations.compare_and_set(self.key, self.stored, str(reader.position))):
+                self._note_saved(reader.position)
+            else:
+                self._follow((yield operations.get_or_none(self.key)))
+
+    def _open(self) -> Plan[FeedReader]:
+        self.stored = stored = yield operations.get_or_none(self.key)
+        if stored is not None:
+            self._saved = self._parse(stored)
+            return (yield from open_reader(self._prefix, self._saved, self._page_entries))
+        self._start, self._saved = self._saved or self._start, None
+        flush = yield from self._last_flush()
+        return (yield from self._open_at(position_before(flush) if flush else self._start))
+
+    def _open_at(self, position: Position | None) -> Plan[FeedReader]:
+        reader = yield from open_reader(self._prefix, position, self._page_entries)
+        if position is None:
+            reader.rewind()
+        return reader
+
+    def _last_flush(self) -> Plan[Position | None]:
+        """Returns the position of the last flush or swap after the start, if there is one."""
+        reader, flush = (yield from self._open_at(self._start)), None
+        while not reader.is_current:
+            for change in (yield from reader.read(0)):
+                if change.key is None:
+                    flush = change.position
+        return flush
+
+    def _parse(self, stored: bytes) -> Position:
+        try:
+            return Position.parse(stored)
+        except ValueError as error:
+            raise ValueError(f"the key {self.key!r} does not hold a position: {error}") from None

@@ -1,0 +1,58 @@
+"""Lists the strings below a prefix as they were at one position, without stopping writers.
+
+The feed is opened before the scan, and read up to its end after each step of the scan. So a key
+that changes meanwhile ends with the value of its last change, and any other key has had one value
+all the time. Reading the feed between the steps keeps a long scan from falling out of it.
+"""
+
+from typing import NamedTuple
+
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.operations import Operation, ScanStep
+from quorate.client.core.errors import PositionTooOldError
+from quorate.client.core.feeds import commands
+from quorate.client.core.feeds.changes import Position
+from quorate.client.core.feeds.commands import UNREPORTED, Plan
+from quorate.client.core.feeds.reader import PAGE_ENTRIES, open_reader
+from quorate.client.core.feeds.values import ValueReader, apply_changes, read_in_parts
+
+MAX_ATTEMPTS = 5
+"""How often a listing begins before it reports that it cannot keep up with the feed."""
+
+
+class Listing(NamedTuple):
+    """The keys that hold a string, with their values, as they were at `position`."""
+
+    values: dict[bytes, bytes]
+    position: Position
+
+
+def list_values(
+    prefix: bytes, page_entries: int = PAGE_ENTRIES
+) -> Plan[tuple[dict[bytes, bytes], ValueReader]]:
+    """Returns the strings, and a reader at their position; raises like `open_reader`."""
+    cause = None
+    for _ in range(MAX_ATTEMPTS):
+        try:
+            reader = ValueReader((yield from open_reader(prefix, None, page_entries)))
+            return (yield from _scan(prefix, reader)), reader
+        except PositionTooOldError as error:
+            cause = error
+    raise PositionTooOldError(
+        f"the listing has lost its place in the feed {MAX_ATTEMPTS} times: give the feed a greater "
+        "`max_length`"
+    ) from cause
+
+
+def _scan(prefix: bytes, reader: ValueReader) -> Plan[dict[bytes, bytes]]:
+    values: dict[bytes, bytes] = {}
+    step: Operation[ScanStep[bytes]] | None = operations.scan(prefix)
+    while step is not None:
+        found: ScanStep[bytes] = yield step
+        keys = [key for key in found.items if not key.startswith(UNREPORTED)]
+        values |= yield from read_in_parts(keys, commands.read_strings)
+        present = yield from reader.reader.present_position()
+        while reader.position < present:
+            apply_changes(values, (yield from reader.read(0)))
+        step = found.following
+    return values

@@ -1,0 +1,130 @@
+"""Turns changes into updates of a copy, each of which leads to a state that has existed.
+
+A feed leaves out the value of a long string, so that is read from the key. By then the key may have
+changed again. The read names its log entry, which shows the change that the value belongs to.
+Changes wait in a backlog until they lead to a state in which every value is known.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
+
+import msgspec
+
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.errors import CommandError, PositionTooOldError
+from quorate.client.core.feeds import commands
+from quorate.client.core.feeds.changes import Change, Position, position_before
+from quorate.client.core.feeds.commands import Plan
+from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader
+
+Found = TypeVar("Found")
+
+MAX_BACKLOG = 100_000
+"""How many changes may wait for the values of long strings."""
+
+
+class ValueReader:
+    """Reads changes for `apply_changes`.
+
+    Attributes:
+        reader: the source of the changes.
+    """
+
+    def __init__(self, reader: FeedReader) -> None:
+        self.reader = reader
+        self._backlog: list[Change] = []
+
+    @property
+    def position(self) -> Position:
+        """All changes up to here have been returned."""
+        return position_before(self._backlog[0].position) if self._backlog else self.reader.position
+
+    def read(self, wait_s: float) -> Plan[list[Change]]:
+        """Like `FeedReader.read`; the last change of each string has its value.
+
+        It also raises `PositionTooOldError` at a swap of databases, which may change any key.
+        """
+        if not self._backlog:
+            yield from self._extend_backlog(wait_s)
+        end = self._complete_length()
+        if self._backlog and not end:
+            yield from self._fill_in_values()
+            end = self._complete_length()
+        complete, self._backlog = self._backlog[:end], self._backlog[end:]
+        return complete
+
+    def _extend_backlog(self, wait_s: float) -> Plan[None]:
+        if len(self._backlog) > MAX_BACKLOG:
+            raise PositionTooOldError("long strings change faster than they can be read")
+        changes = yield from self.reader.read(wait_s)
+        if any(change.event == "swapdb" for change in changes):
+            raise PositionTooOldError("the database was swapped with another")
+        self._backlog += changes
+
+    def _complete_length(self) -> int:
+        """Returns the length of the longest run of whole transactions that lacks no value."""
+        backlog, length = self._backlog, 0
+        lacking: set[bytes] = set()
+        for end, change in enumerate(backlog, 1):
+            _update_lacking(lacking, change)
+            if not lacking and (end == len(backlog) or backlog[end].index != change.index):
+                length = end
+        return length
+
+    def _fill_in_values(self) -> Plan[None]:
+        lacking: set[bytes] = set()
+        for change in self._backlog:
+            _update_lacking(lacking, change)
+        try:
+            readings = yield from read_in_parts(sorted(lacking), commands.read_with_index)
+        except CommandError as error:
+            if not str(error).startswith("WRONGTYPE"):
+                raise
+            readings = {}  # the feed is about to show the new type
+        present = yield from self.reader.present_position()
+        while self.reader.position < present:
+            yield from self._extend_backlog(0)
+        for place, change in reversed(list(enumerate(self._backlog))):
+            if change.key in readings and change.index <= readings[change.key].index:
+                value = readings.pop(change.key).value
+                if value is not None:
+                    self._backlog[place] = msgspec.structs.replace(change, value=value)
+
+
+def _update_lacking(lacking: set[bytes], change: Change) -> None:
+    """Keeps the set of the strings that have an unknown value after this change."""
+    if change.key is None:
+        lacking.clear()
+    elif change.type == "string" and change.value is None:
+        lacking.add(change.key)
+    else:
+        lacking.discard(change.key)
+
+
+def apply_changes(values: dict[bytes, bytes], changes: Iterable[Change]) -> None:
+    """Updates a copy of the strings with what `ValueReader.read` has returned."""
+    for change in changes:
+        if change.key is None:
+            values.clear()
+        elif change.value is None:
+            values.pop(change.key, None)
+        else:
+            values[change.key] = change.value
+
+
+def read_in_parts(
+    keys: Sequence[bytes], read: Callable[[Sequence[bytes]], Operation[dict[bytes, Found]]]
+) -> Plan[dict[bytes, Found]]:
+    """Reads keys with as many commands as it takes for each reply to fit."""
+    found: dict[bytes, Found] = {}
+    begin, count = 0, PAGE_ENTRIES
+    while part := keys[begin : begin + count]:
+        try:
+            found |= yield read(part)
+        except CommandError as error:
+            if len(part) == 1 or not commands.is_reply_too_long(error):
+                raise
+            count = len(part) // 2
+        else:
+            begin += len(part)
+    return found
