@@ -233,15 +233,11 @@ def test_checksums_cover_the_definition(server):
 
 def test_snapshot_under_way_keeps_the_feed_as_it_was(server):
     server.write("SET", "c:a", 1)
-    digest, sections, at_start = (
-        server.machine.digest(),
-        server.machine.snapshot(),
-        server.restart(),
-    )
+    digest, sections = server.machine.digest(), server.machine.snapshot()
     for call in [("SET", "c:a", 2), ("SWAPDB", 0, 1), ("FLUSHALL",), ("SET", "c:a", 3)]:
         server.write(*call)
     server.write("QUORATE.FEED", "DEL", STREAM)
-    assert at_start.restored(sections).machine.digest() == digest
+    assert server.restored(sections).machine.digest() == digest
 
 
 def test_restore_of_a_snapshot_reports_nothing(server):

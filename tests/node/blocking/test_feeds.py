@@ -15,8 +15,10 @@ def test_change_wakes_readers_and_groups_on_every_node(cluster):
     readers = []
     for server in cluster.up:
         cluster.call(f"XGROUP CREATE {STREAM} {server.id} $")
-        for read in ("XREAD BLOCK 0 STREAMS {} $", "XREADGROUP GROUP {1} c BLOCK 0 STREAMS {0} >"):
-            readers.append(cluster.send(server, read.format(STREAM, server.id)))
+        readers += (
+            cluster.send(server, f"XREAD BLOCK 0 STREAMS {STREAM} $"),
+            cluster.send(server, f"XREADGROUP GROUP {server.id} c BLOCK 0 STREAMS {STREAM} >"),
+        )
     cluster.call("SET other 1")
     assert not any(reader.take() for reader in readers)
     cluster.call("SET c:a 1")
