@@ -294,11 +294,14 @@ class Gateway:
     def take_report(self, report: Report, now: int) -> None:
         """Handles the outcome of an operation or a read."""
         user_reads, barriers = self._user_reads.waiting, self.listeners.broker.barriers
+        groups = self.listeners.blocked.groups
         if user_reads and report.ticket in user_reads:
             self._known.mark_caught_up()
             self._user_reads.read_ready(report.ticket)
         elif barriers and report.ticket in barriers:
             self.listeners.broker.barrier_reached(report.ticket)
+        elif groups.waiting and report.ticket in groups.waiting:
+            groups.confirm(report.ticket)
         else:
             self._pending.take_report(report, now)
 

@@ -4,7 +4,7 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 
 from quorate.kv.commands.streams.waiting import UNSEEN_MS
-from quorate.node.blocking.clients import MAX_SERVED
+from quorate.node.blocking.clients import MAX_SERVED, READERS_PER_SERVED
 from quorate.node.blocking.turns import TURN_US
 
 
@@ -34,8 +34,10 @@ def test_all_readers_get_what_follows_their_arrival_without_a_write(cluster):
 
 
 def test_many_readers_are_served_over_several_turns(cluster):
-    wait = "XREAD BLOCK 0 STREAMS s 0"
-    readers = [cluster.send(cluster.leader, wait) for _ in range(MAX_SERVED + 1)]
+    readers = [cluster.leader.connect() for _ in range(READERS_PER_SERVED * MAX_SERVED + 1)]
+    for reader in readers:
+        reader.send_raw(b"XREAD BLOCK 0 STREAMS s 0\r\n")
+    cluster.run(5 * MS)
     add(cluster, 1)
     (reply,) = {reader.take() for reader in readers}
     assert 0 < cluster.leader.largest_turn < len(reply) * len(readers)

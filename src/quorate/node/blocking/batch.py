@@ -16,17 +16,19 @@ class NextBatch:
     """The calls and the pushes of one batch.
 
     Attributes:
-        arrivals: the waiters that have arrived. Those that get no attempt need a read index.
+        arrivals: the new waiters that take elements. Those without an attempt need a read index.
+        readers: the new waiters that only read.
         pushes: how many pushes each key gets, by the number of its database and its name.
     """
 
     def __init__(self) -> None:
         self.arrivals: list[Waiter] = []
+        self.readers: list[Waiter] = []
         self.pushes: dict[tuple[int, bytes], int] = {}
 
     @property
     def is_empty(self) -> bool:
-        return not (self.arrivals or self.pushes)
+        return not (self.arrivals or self.readers or self.pushes)
 
     def add_push(self, database: int, key: bytes) -> None:
         self.pushes[database, key] = self.pushes.get((database, key), 0) + 1

@@ -3,12 +3,14 @@
 A waiter is in one of four phases, and its connection has a `Wait` in each:
 
 - *New*, in the queues of its sources until the node submits its next batch. So a call that can get
-  an element needs no read index. A call that only reads, or follows unanswered ones, skips this.
+  an element needs no read index. A call that only reads is in no queue, and stays new until its
+  group has a read index (`read_groups`). A call that follows unanswered ones skips this phase.
 - *Reading.* It takes a read index, an ordinary read of its connection. So it follows the requests
   before it, and fails like a read on a node that cannot serve.
 - *Idle*, in the queues of its sources.
 - *Attempting*: the form of its command that does not wait is on its way through the log. If that
-  finds nothing, the waiter is idle again. A waiter that only reads is *reading* instead.
+  finds nothing, the waiter is idle again. A waiter that only reads gets a shared reply
+  (`shared_replies`), or is *reading* instead.
 
 A timeout never overtakes an attempt: the element wins.
 """
@@ -24,8 +26,11 @@ from quorate.kv.query import Query
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
 from quorate.node.blocking.batch import NextBatch
+from quorate.node.blocking.counts import count_blocked
 from quorate.node.blocking.probes import Probes
 from quorate.node.blocking.queues import WaitQueues
+from quorate.node.blocking.read_groups import ReadGroups
+from quorate.node.blocking.shared_replies import SharedReplies
 from quorate.node.blocking.turns import Turns
 from quorate.node.calls.request_sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.calls.requests import EMPTY_QUERY, Read
@@ -42,6 +47,7 @@ from quorate.node.requests.results import UNKNOWN
 from quorate.node.serving.state import ServingState
 from quorate.protocol.replies import ErrorReply, NullArray, Reply
 from quorate.protocol.status import Statistics
+from quorate.raft.deadlines import earliest
 from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_error, encode_integer
 
@@ -51,6 +57,8 @@ MAX_INPUT_BYTES: Final = 64 * 1024
 """The node reads this much behind a waiter, in order to see the end of the client's input."""
 MAX_SERVED: Final = 250
 """How many queues and waiters are served at a time, so that the node keeps answering its peers."""
+READERS_PER_SERVED: Final = 4
+"""This many readers count as one. They share a reply, or their reads run in slices."""
 
 _UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
@@ -63,6 +71,7 @@ class BlockedClients:
         turns: decides which elements this node may take. The gateway reports attempts to it.
         attempts: the writes for waiters; read-only.
         batch: the dispatcher reports pushes to it.
+        groups: the gateway reports their read indexes to it.
     """
 
     def __init__(
@@ -80,6 +89,8 @@ class BlockedClients:
         self.queues = WaitQueues(interest)
         self.turns = Turns(replica.raft.me, self.queues)
         self.batch = NextBatch()
+        self.groups = ReadGroups(pending)
+        self._shared = SharedReplies(replica, parser)
         self._replica = replica
         self._serving = serving
         self._parser = parser
@@ -93,18 +104,7 @@ class BlockedClients:
         self._arrivals = count()
 
     def counts(self) -> BlockedCounts:
-        """Counts the waiters that are past their read index."""
-        waiters = self._waiters.values()
-        blocked = [each for each in waiters if each.connection.is_blocked and not each.is_new]
-        keys = {(each.database, probe[1]) for each in blocked for probe in each.demand.sources}
-        watched = {
-            (each.database, probe[1])
-            for each in blocked
-            if each.demand.ends_on_error
-            for probe in each.demand.sources
-        }
-        timed = sum(each.deadline is not None for each in blocked)
-        return BlockedCounts(len(blocked), timed, len(keys), len(watched))
+        return count_blocked(self._waiters.values())
 
     @property
     def waiting_since(self) -> int | None:
@@ -131,13 +131,16 @@ class BlockedClients:
         self._waiters[connection.id] = waiter
         self._bytes += waiter.size
         waiter.rank = (waiter.rank[0], next(self._arrivals))
-        if waiter.demand.count and not connection.has_unanswered and self._can_serve:
-            waiter.is_new = True
+        if connection.has_unanswered or not self._can_serve:
+            self._request_read_index(waiter, now)
+            return
+        waiter.is_new = True
+        if waiter.demand.count:
             self.batch.arrivals.append(waiter)
             self.queues.add(waiter)
-            self._wait(waiter)
         else:
-            self._request_read_index(waiter, now)
+            self.batch.readers.append(waiter)
+        self._wait(waiter)
 
     def _check_memory(self, waiter: Waiter) -> None:
         limits = self._parser.limits
@@ -154,13 +157,19 @@ class BlockedClients:
                 for source in self.queues.sources_at(database, key):
                     if can_submit and left > 0:
                         left -= self._follow_pushes(source, min(pushes, left), now)
-        for waiter in batch.arrivals:
-            if waiter.is_new and not waiter.is_ending:
-                self._request_read_index(waiter, now)
+        self._request_read_indexes(batch.arrivals, now)
+        if batch.readers:
+            self.groups.add(batch.readers, now)
+            batch.readers = []
         batch.arrivals.clear()
         batch.pushes.clear()
 
     # ------------------------------------------------------------------ reading
+
+    def _request_read_indexes(self, waiters: list[Waiter], now: int) -> None:
+        for waiter in waiters:
+            if waiter.needs_read_index:
+                self._request_read_index(waiter, now)
 
     def _request_read_index(self, waiter: Waiter, now: int) -> None:
         waiter.is_new = False
@@ -175,9 +184,27 @@ class BlockedClients:
         self._waits.begin_for_reply(slot, partial(self._read_ended, waiter))
 
     def _examine(self, waiter: Waiter, _result: Reply) -> Reply:
-        self._probes.examine(waiter)
+        self._probes.examine(waiter, {})
         waiter.drop_read()
         return None
+
+    def _examine_confirmed(self, now: int) -> None:
+        """Answers or queues the readers whose group has its read index."""
+        confirmed = self.groups.confirmed
+        known: dict[Source, int | None] = {}
+        for _ in range(min(len(confirmed), READERS_PER_SERVED * MAX_SERVED)):
+            waiter = confirmed.popleft()
+            if not waiter.needs_read_index or not self._is_permitted(waiter, now):
+                continue
+            waiter.is_new = False
+            self._probes.examine(waiter, known)
+            if waiter.is_ending:
+                self._finish(waiter, waiter.last_reply, now)
+            elif waiter.is_due:
+                self._serve_reader(waiter, now)
+            else:
+                self.queues.add(waiter)
+        self._shared.clear()
 
     def _read_again(self, waiter: Waiter, now: int) -> None:
         """Answers a read from the node's state, which has passed the waiter's read index."""
@@ -224,17 +251,26 @@ class BlockedClients:
     @property
     def is_active(self) -> bool:
         """Whether `advance` may have something to do."""
-        return bool(self._waiters or self.attempts.outcomes or self.attempts.lines)
+        attempts, groups = self.attempts, self.groups
+        if self._waiters or attempts.outcomes or attempts.lines:
+            return True
+        return bool(groups.waiting) or bool(groups.confirmed)
 
     @property
     def _may_probe(self) -> bool:
         return not self._replica.jobs.is_busy and not self.attempts.held
 
+    @property
+    def _may_examine(self) -> bool:
+        return bool(self.groups.confirmed) and not self._replica.jobs.is_busy
+
     def deadline(self, now: int) -> int | None:
         """Returns when to call `advance`, while `is_active`."""
         if self.attempts.outcomes or self.attempts.lines:
             return now
-        return now if self.queues.changed and self._may_probe else self.turns.deadline()
+        if self._may_examine or (self.queues.changed and self._may_probe):
+            return now
+        return earliest(self.turns.deadline(), self.groups.deadline())
 
     def advance(self, ready: GatewayReady, now: int) -> None:
         """Handles the outcomes of attempts, and serves the queues of changed keys."""
@@ -250,7 +286,11 @@ class BlockedClients:
         if not self._can_serve:
             self.close_all()
             self.queues.changed.clear()
-        elif self._may_probe:
+        if self.groups.waiting:
+            self._request_read_indexes(self.groups.take_overdue(now), now)
+        if self._may_examine:
+            self._examine_confirmed(now)
+        if self.queues.changed and self._may_probe:
             self._serve_changed(now)
 
     def _serve_changed(self, now: int) -> int:
@@ -258,15 +298,18 @@ class BlockedClients:
         changed, left = self.queues.changed, MAX_SERVED
         while changed and left > 0:
             left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
+        self._shared.clear()
         return left
 
     def _serve_queue(self, source: Source, most: int, now: int) -> int:
         """Serves the waiters that can get something, up to `most`; returns how many it served."""
         waiter, supply = self.queues.first(source), self._probes.supply(source)
         assert waiter is not None, "only a source with a queue counts as changed"
+        if supply and not waiter.demand.count:
+            return self._serve_readers(source, READERS_PER_SERVED * most, now) // READERS_PER_SERVED
         # After an attempt, an error may come from a state that is older than that attempt.
-        has_failed = waiter.demand.ends_on_error and not self.turns.has_claim(source)
-        serves_all = has_failed if supply is None else supply > 0 and not waiter.demand.count
+        has_failed = supply is None and waiter.demand.ends_on_error
+        serves_all = has_failed and not self.turns.has_claim(source)
         for served in range(most):
             waiter = self.queues.first(source)
             if waiter is None:
@@ -277,6 +320,23 @@ class BlockedClients:
             self._serve(waiter, source, max(1, share), now)
         self.queues.note_change(source)
         return most
+
+    def _serve_readers(self, source: Source, most: int, now: int) -> int:
+        for served in range(most):
+            waiter = self.queues.first(source)
+            if waiter is None:
+                return served
+            self._serve_reader(waiter, now)
+        self.queues.note_change(source)
+        return most
+
+    def _serve_reader(self, waiter: Waiter, now: int) -> None:
+        may_share = not waiter.wants_turn and waiter.connection.room > 0
+        reply = self._shared.reply_for(waiter) if may_share else b""
+        if not reply:
+            self._serve(waiter, waiter.sources[0], 1, now)
+        elif self._is_permitted(waiter, now):
+            self._finish(waiter, reply, now)
 
     def _follow_pushes(self, source: Source, pushes: int, now: int) -> int:
         """Makes attempts for elements that are not pushed yet; returns for how many elements."""
@@ -406,7 +466,7 @@ class BlockedClients:
         """Handles a timeout, or an end that `WaitList.wake` has brought forward."""
         if self._waiters.get(waiter.connection.id) is not waiter:
             return
-        if waiter.is_new and not waiter.is_ending:  # nil needs a read index
+        if waiter.needs_read_index:  # nil needs a read index
             self._request_read_index(waiter, now)
             return
         is_timeout, waiter.is_ending = not waiter.is_ending, True

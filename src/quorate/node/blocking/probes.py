@@ -26,11 +26,17 @@ class Probes:
         """Whether no source of a waiter has an element."""
         return not any(map(self.supply, waiter.sources))
 
-    def examine(self, waiter: Waiter) -> None:
-        """Notes what the state holds for a waiter, right after its read index."""
+    def examine(self, waiter: Waiter, known: dict[Source, int | None]) -> None:
+        """Notes what the state holds for a waiter, after its read index.
+
+        `known` has the supplies that other waiters have found in this state, and gets the new ones.
+        """
         if waiter.demand.open_arguments:
             self._fix_arguments(waiter)
-        supplies = [self.supply(source) for source in waiter.sources]
+        for source in waiter.sources:
+            if source not in known:
+                known[source] = self.supply(source)
+        supplies = [known[source] for source in waiter.sources]
         waiter.was_empty = not any(supplies)
         waiter.is_due |= (
             None in supplies  # the command has the exact error

@@ -112,6 +112,11 @@ class Waiter:
         sources: list[Source] = [(self.database, probe) for probe in demand.sources]
         self.sources = sources if len(sources) == 1 else list(dict.fromkeys(sources))
 
+    @property
+    def needs_read_index(self) -> bool:
+        """Whether it is new, and its call goes on."""
+        return self.is_new and not self.is_ending
+
     def drop_read(self) -> None:
         """Keeps the result of the read under way from the client, which goes on waiting."""
         assert self.slot is not None

@@ -17,7 +17,7 @@ from quorate.kv.table.demand import Demand
 from quorate.kv.writes import encode_write, is_set_with_options
 from quorate.node.calls.encoded_calls import encode_long_write
 from quorate.node.calls.reply_estimates import estimate_of_write
-from quorate.node.calls.request_sizes import PART_ARGUMENTS, longest_argument
+from quorate.node.calls.request_sizes import PART_ARGUMENTS, longest_argument, pending_bytes
 from quorate.node.calls.requests import Read, Write
 from quorate.node.connections.long_requests import NeedsJobError
 from quorate.node.connections.state import ConnectionState
@@ -33,6 +33,7 @@ Arguments = list[bytes]
 
 MAX_BLOCKING_KEYS: Final = 10_000
 """The most keys that one call waits for. A node probes them without a pause."""
+_MAX_KEPT_CALL_BYTES: Final = 4 * 1024
 
 
 class Parser:
@@ -52,6 +53,8 @@ class Parser:
     def __init__(self, table: CommandTable, limits: NodeLimits) -> None:
         self.table = table
         self.limits = limits
+        self._last_call: Arguments = []
+        self._last_demand: Demand | None = None
         self.set_level(1)
 
     def set_limits(self, limits: NodeLimits) -> None:
@@ -192,9 +195,13 @@ class Parser:
 
     def demand(self, command: Command, arguments: Arguments) -> Demand | None:
         """Returns what a call that `parse` has accepted waits for; None if it never waits."""
+        if arguments == self._last_call:  # as with the readers of one stream
+            return self._last_demand
         demand = None if command.waits_for is None else command.waits_for(arguments)
         if demand is not None and len(demand.sources) > MAX_BLOCKING_KEYS:
             raise CommandError(f"blocking command exceeds maximum of {MAX_BLOCKING_KEYS} keys")
+        if not command.is_write and pending_bytes(arguments) <= _MAX_KEPT_CALL_BYTES:
+            self._last_call, self._last_demand = arguments.copy(), demand
         return demand
 
     def database(self, state: ConnectionState) -> int:
