@@ -14,6 +14,7 @@ from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.coordination.contender import LockTerms, with_value
 from quorate.client.core.coordination.scripts import ElectedLeader, leader_channel, read_leader
 from quorate.client.core.errors import LockLostError
+from quorate.client.drivers.notices import log
 from quorate.runtime.clock import monotonic_us
 
 
@@ -68,7 +69,10 @@ class HeldLock(BaseHeldLock):
             self._changed.notify_all()
 
     def _call_back(self, callback: Callable[[], object]) -> None:
-        threading.Thread(target=callback, name="quorate lost lock", daemon=True).start()
+        try:
+            threading.Thread(target=callback, name="quorate lost lock", daemon=True).start()
+        except RuntimeError as error:  # too many threads, or the interpreter is exiting
+            log.error("the callback for %s was not called: %s", self._contender.terms, error)
 
 
 class Lock(BaseLock[HeldLock]):

@@ -30,6 +30,7 @@ from quorate.client.core.coordination.keeper import (
     LockEvent,
 )
 from quorate.client.core.errors import ClerkError
+from quorate.client.core.server_list import joined
 from quorate.client.core.settings import ClerkSettings
 from quorate.runtime.clock import monotonic_us
 
@@ -49,7 +50,9 @@ class KeeperDriver:
             reply_timeout_us=min(settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
         self._calls = AsyncDriver(servers, access, settings)
-        self._subscriptions = AsyncWaitingDriver(self._calls, servers, access, settings)
+        self._arguments = servers, access, settings
+        self._listening: asyncio.Task[None] | None = None
+        self._listening_at: str | None = None  # the node that it has tried first
         self._listeners: dict[Contender, Callable[[LockEvent], None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
@@ -89,8 +92,8 @@ class KeeperDriver:
                     async with asyncio.timeout(CLOSE_PATIENCE_S):
                         await self._has_answer.wait()
         finally:
+            self._stop_listening()
             await self._calls.close()
-            await self._subscriptions.close()
         while self._tasks:  # each call fails at once now
             await asyncio.wait(self._tasks)
         if self._timer is not None:
@@ -105,14 +108,24 @@ class KeeperDriver:
             listener(event)
         for call in ready.calls:
             self._start(self._execute(call))
-        if ready.subscribe:
-            self._start(self._listen())
+        server = self._calls.core.current_server
+        has_moved = self._listening is not None and server not in {None, self._listening_at}
+        if ready.subscribe or has_moved:
+            # The leader applies a grant first, so the subscription follows the calls to it.
+            self._stop_listening()
+            self._listening, self._listening_at = self._start(self._listen(server)), server
         self._set_timer()
 
-    def _start(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def _stop_listening(self) -> None:
+        if self._listening is not None:
+            self._listening.cancel()
+            self._listening = None
+
+    def _start(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(coroutine, name="quorate locks")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     def _set_timer(self) -> None:
         """Sets the timer to the keeper's deadline, unless it fires earlier, which is harmless."""
@@ -140,10 +153,14 @@ class KeeperDriver:
         self._has_answer.set()
         self._turn()
 
-    async def _listen(self) -> None:
+    async def _listen(self, first_server: str | None) -> None:
+        servers, access, settings = self._arguments
+        if first_server is not None:
+            servers = joined((first_server,), servers)
+        waiting = AsyncWaitingDriver(self._calls, servers, access, settings)
         command = [b"SUBSCRIBE", self._keeper.channel]
         try:
-            subscriber = await self._subscriptions.subscribe([command], None)
+            subscriber = await waiting.subscribe([command], None)
             async with AsyncSubscription(subscriber) as subscription:
                 self._keeper.subscribed(monotonic_us())
                 self._turn()
@@ -154,6 +171,7 @@ class KeeperDriver:
                         self._keeper.subscribed(monotonic_us())
                     self._turn()
         except ClerkError as error:
+            self._listening = None
             self._keeper.subscription_failed(error, monotonic_us())
             self._turn()
 

@@ -78,7 +78,7 @@ class BaseHeldLock:
         A `Clerk` calls it in a new thread, an `AsyncClerk` in its event loop. After a release it
         is not called.
         """
-        if not callable(callback) or inspect.iscoroutinefunction(callback):
+        if not _is_plain_function(callback):
             raise TypeError("callback must be a plain function; a task can await `wait_lost`")
         with self._mutex:
             if self._loss is None:
@@ -154,6 +154,10 @@ class BaseHeldLock:
         if self._error is not None:  # the work was done under the lock, so this is no failure of it
             terms = self._contender.terms
             log.warning("%s may stay taken until its lease ends: %s", terms, self._error)
+
+
+def _is_plain_function(callback: object) -> bool:
+    return callable(callback) and not inspect.iscoroutinefunction(callback)
 
 
 def requirement_of(held: BaseHeldLock) -> Operation[ClerkError | None]:

@@ -107,6 +107,11 @@ class ClerkCore:
     def known_servers(self) -> tuple[str, ...]:
         return self._servers.known
 
+    @property
+    def current_server(self) -> str | None:
+        """The node that calls are sent to, usually the leader; None while there is none."""
+        return self._connections.current_server
+
     # ------------------------------------------------------------------ calls
 
     def call(self, operation: Operation[Any], now: int, deadline: int | None = None) -> Ticket:

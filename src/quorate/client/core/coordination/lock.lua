@@ -118,10 +118,7 @@ if places and not (first_end and first_end <= now + longest_ttl) then
   places, token, first_end = nil, nil, nil
 end
 
-if action == 'renew' then
-  if not token then return {'absent', '0', 0} end
-  call('ZADD', leases, now + ttl, caller)
-end
+if action == 'renew' and not token then return {'absent', '0', 0} end
 
 if not places then
   sweep()
@@ -145,14 +142,12 @@ end
 
 local wait = math.max(0, (first_end or now + ttl) - now)
 if action == 'try' and not token and free <= 0 then return {'absent', '0', wait} end
-if action ~= 'renew' then
-  if ttl > longest_ttl then call('HSET', holders, 'ttl', ttl) end
-  local is_new = call('ZADD', leases, now + ttl, caller) == 1
-  if not token and free > 0 then
-    token = grant(caller)
-  elseif is_new then
-    call('RPUSH', queue, caller)
-  end
+if ttl > longest_ttl then call('HSET', holders, 'ttl', ttl) end
+local is_new = call('ZADD', leases, now + ttl, caller) == 1
+if not token and free > 0 then
+  token = grant(caller)
+elseif not token and is_new then
+  call('RPUSH', queue, caller)
 end
 if token then return {'held', token, 0} end
 return {'waiting', last_token, wait}
