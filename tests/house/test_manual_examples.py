@@ -14,7 +14,7 @@ PAGES = {
     "../README.md": {"greeting": b"hello, world"},
     "start.md": {"visits": b"1"},
     "develop/clerk.md": {"greeting": b"hello, world", "history": b"order 17;"},
-    "develop/locks.md": {"report": b"finished", "token:report": b"1", "lock:report": None},
+    "develop/locks.md": {"report": b"finished", "quorate:locks": None},
     "develop/redis-py.md": {"visits": b"1", "placed": b"1"},
     "develop/scripts.md": {"balance": b"70"},
     "develop/streams.md": {"revenue": b"30"},

@@ -57,12 +57,10 @@ end
 if action == 'release' then
   if call('ZREM', leases, caller) == 0 then return 0 end
   local was_holder = call('HDEL', holders, caller)
-  if was_holder == 0 then
-    call('LREM', queue, 1, caller)
-  elseif not grant_next() then
-    if call('EXISTS', leases) == 0 then remove_lock() end
-    tell_observers(caller)
-  end
+  if was_holder == 1 and grant_next() then return 1 end
+  if was_holder == 0 then call('LREM', queue, 1, caller) end
+  if call('EXISTS', leases) == 0 then remove_lock() end
+  if was_holder == 1 then tell_observers(caller) end
   return was_holder
 end
 
