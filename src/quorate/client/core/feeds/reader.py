@@ -167,8 +167,8 @@ def _missing(position: Position, oldest: Position) -> PositionTooOldError:
             f"or the cluster was restored. {_START_AGAIN}"
         )
     return PositionTooOldError(
-        f"the feed has dropped {oldest.counter - position.counter} changes after position "
-        f"{position}. {_START_AGAIN}; a greater `max_length` gives readers more time"
+        f"the feed has dropped {oldest.counter - position.counter} of the changes after "
+        f"position {position}. {_START_AGAIN}; a greater `max_length` gives readers more time"
     )
 
 
