@@ -3,39 +3,19 @@
 The exit status reports the outcome of the operation.
 """
 
-import contextlib
-import logging
 import os
 import sys
-from collections.abc import Callable, Iterator
-from typing import Any
 
 import click
 
-from quorate.admin.access_advice import with_advice
-from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.errors import CommandFailure
+from quorate.cli.common.clerks import open_clerk
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import no_default_node_runs
-from quorate.cli.common.parameters import Seconds, WholeNumber
-from quorate.client.clerk.blocking import Clerk
+from quorate.cli.common.parameters import Seconds, WholeNumber, retry_timeout_option
 from quorate.client.connection.access import Access
 from quorate.client.core.clerk.arguments import MAX_TTL_S
 from quorate.client.core.errors import (
-    AccessError,
     CommandError,
-    NotExecutedError,
-    OutcomeUnknownError,
-    UnavailableError,
-)
-from quorate.client.drivers.notices import log
-
-_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
-    "--timeout",
-    type=Seconds(min=0),
-    default=10.0,
-    show_default=True,
-    help="Seconds to keep trying.",
 )
 
 
@@ -59,7 +39,7 @@ _value_argument = click.argument("value", callback=_to_bytes_or_stdin)
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @click.option(
     "--ttl",
     type=Seconds(min=0, min_open=True, max=MAX_TTL_S),
@@ -79,14 +59,14 @@ def put(
 
     If VALUE is -, it is read from standard input.
     """
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         clerk.put(key, value, ttl=ttl, timeout=timeout)
     click.echo("OK")
 
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @_key_argument
 @_value_argument
 def append(
@@ -97,14 +77,14 @@ def append(
     The new length is printed, in bytes. A missing KEY counts as empty. If VALUE is -, it is read
     from standard input.
     """
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         length = clerk.append(key, value, timeout=timeout)
     click.echo(length)
 
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @_key_argument
 @click.argument("by", type=WholeNumber(), default=1)
 def incr(servers: tuple[str, ...], access: Access, timeout: float, key: bytes, by: int) -> None:
@@ -113,14 +93,14 @@ def incr(servers: tuple[str, ...], access: Access, timeout: float, key: bytes, b
     BY is 1 by default; a negative one comes after --, as in `quorate incr -- KEY -5`. A missing KEY
     counts as 0.
     """
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         total = clerk.increment(key, by, timeout=timeout)
     click.echo(total)
 
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @_key_argument
 def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Prints the value of KEY.
@@ -128,7 +108,7 @@ def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
     The bytes are printed unchanged, on a terminal with a line break after them. The exit status is
     1 if KEY does not exist.
     """
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         try:
             value = clerk.get_or_none(key, timeout=timeout)
         except CommandError as error:
@@ -142,25 +122,25 @@ def get(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @_key_argument
 def delete(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Deletes KEY, and prints 1 if it existed, 0 if not."""
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         existed = clerk.delete(key, timeout=timeout)
     click.echo(int(existed))
 
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @_key_argument
 def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) -> None:
     """Prints in how many seconds KEY expires, or `never`.
 
     The exit status is 1 if KEY does not exist.
     """
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         seconds = clerk.time_to_live(key, timeout=timeout)
     if seconds == 0:
         raise _missing(key)
@@ -169,7 +149,7 @@ def ttl(servers: tuple[str, ...], access: Access, timeout: float, key: bytes) ->
 
 @click.command()
 @cluster_options
-@_timeout_option
+@retry_timeout_option
 @click.option(
     "--null", is_flag=True, help="End each key with a zero byte, for `xargs -0`, not a line break."
 )
@@ -183,7 +163,7 @@ def scan(
     tells such keys apart. --timeout is for each 1,000 keys.
     """
     end = b"\0" if null else b"\n"
-    with _clerk(servers, access) as clerk:
+    with open_clerk(servers, access) as clerk:
         for key in clerk.scan(prefix, timeout=timeout):
             click.echo(key + end, nl=False)
 
@@ -198,42 +178,3 @@ def _not_a_string(key: bytes) -> CommandError:
 
 def _missing(key: bytes) -> CommandFailure:
     return CommandFailure(f"there is no key {os.fsdecode(key)!r}")
-
-
-@contextlib.contextmanager
-def _warnings_on_stderr() -> Iterator[None]:
-    """Prints what the Clerk logs while it keeps trying, unless the command has warned already."""
-    handler = logging.NullHandler() if no_default_node_runs() else logging.StreamHandler(sys.stderr)
-    handler.setFormatter(logging.Formatter("quorate: warning: %(message)s"))
-    log.addHandler(handler)
-    try:
-        yield
-    finally:
-        log.removeHandler(handler)
-
-
-@contextlib.contextmanager
-def _clerk(servers: tuple[str, ...], access: Access) -> Iterator[Clerk]:
-    """Opens a Clerk; its errors end the command with the matching exit status."""
-    servers = check_one_cluster(servers, access)
-    try:
-        with (
-            _warnings_on_stderr(),
-            Clerk(
-                servers, username=access.username, password=access.password, tls=access.tls
-            ) as clerk,
-        ):
-            yield clerk
-    except OutcomeUnknownError as error:
-        raise CommandFailure(
-            f"the outcome is unknown, the write may have been executed once: {error}",
-            ExitStatus.OUTCOME_UNKNOWN,
-        ) from error
-    except UnavailableError as error:
-        raise CommandFailure(str(error), ExitStatus.UNAVAILABLE) from error
-    except AccessError as error:
-        raise CommandFailure(
-            f"not executed: {with_advice(error)}", ExitStatus.NOT_EXECUTED
-        ) from error
-    except NotExecutedError as error:
-        raise CommandFailure(f"not executed: {error}", ExitStatus.NOT_EXECUTED) from error

@@ -141,3 +141,10 @@ answer_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = clic
     show_default=True,
     help="Seconds to wait for each node.",
 )
+retry_timeout_option: Callable[[Callable[..., Any]], Callable[..., Any]] = click.option(
+    "--timeout",
+    type=Seconds(min=0),
+    default=10.0,
+    show_default=True,
+    help="Seconds to keep trying.",
+)
