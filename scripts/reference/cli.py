@@ -36,6 +36,8 @@ GUIDES = {
     "import": "operate/import.md",
     "bench": "operate/deploy/bench.md",
     "check": "checker.md",
+    "lock": "develop/shell-scripts.md#running-a-command-under-a-lock",
+    "watch": "develop/shell-scripts.md#watching-changes",
 }
 CONNECTION_OPTIONS = click.command("any")(cluster_options(lambda: None)).params
 _NAME = re.compile(

@@ -16,6 +16,14 @@ class ExitStatus(enum.IntEnum):
     """The write was executed once or not at all."""
     UNAVAILABLE = 5
     """No node answered the read in time."""
+    LOCK_LOST = 123
+    """`quorate lock` has lost its lock. Its statuses are high, to differ from its command's."""
+    LOCK_TAKEN = 124
+    """Others held the lock until the timeout. timeout(1) uses 124 to 127 in the same way."""
+    LOCK_FAILED = 125
+    """`quorate lock` itself has failed, for example because the cluster refuses it."""
+    NOT_EXECUTABLE = 126
+    NOT_FOUND = 127
     INTERRUPTED = 130
     """Ctrl-C, with the number that shells use for it."""
 

@@ -48,6 +48,17 @@ GROUPS = {
             "quorate.cli.operations", "Prints all keys that begin with PREFIX, one on each line."
         ),
     },
+    "Coordinate programs": {
+        "lock": ListedCommand(
+            "quorate.cli.coordination.lock", "Runs COMMAND while it holds the lock NAME."
+        ),
+        "watch": ListedCommand(
+            "quorate.cli.coordination.watch", "Prints each change of a key that begins with PREFIX."
+        ),
+        "feed": ListedCommand(
+            "quorate.cli.coordination.feed", "Creates, lists and deletes change feeds."
+        ),
+    },
     "Move and save data": {
         "import": ListedCommand(
             "quorate.cli.transfer.importing",

@@ -8,6 +8,7 @@ from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
 SOURCE_PASSWORD_VARIABLE = "QUORATE_SOURCE_PASSWORD"  # noqa: S105 - its name
+TOKEN_VARIABLE = "QUORATE_LOCK_TOKEN"  # noqa: S105 - its name
 
 # Kubernetes sets these variables for each service, and one may be called `quorate`:
 # https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables
@@ -27,7 +28,7 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
         return
     from quorate.cli.common.cluster_options import CLUSTER_VARIABLES  # noqa: PLC0415
 
-    known = [*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE]
+    known = [*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE, TOKEN_VARIABLE]
     if set(candidates) <= {*known}:
         return
     # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.

@@ -40,9 +40,9 @@ def lines_of(records: Iterable[Record]) -> Iterator[bytes]:
         assert record is not None
         if isinstance(record, LibraryRecord | ScriptRecord):
             kind = "library" if isinstance(record, LibraryRecord) else "script"
-            yield _line({"type": kind, "value": _string(record.code)})
+            yield _line({"type": kind, "value": json_of_bytes(record.code)})
             continue
-        line: dict[str, object] = {"db": record.database, "key": _string(record.key)}
+        line: dict[str, object] = {"db": record.database, "key": json_of_bytes(record.key)}
         line |= _content(record)
         if record.deadline_ms is not None:
             line["expires_at_ms"] = record.deadline_ms
@@ -61,16 +61,16 @@ def _line(content: dict[str, object]) -> bytes:
 def _content(record: KeyRecord) -> dict[str, object]:
     match record:
         case StringRecord():
-            return {"type": "string", "value": _string(record.value)}
+            return {"type": "string", "value": json_of_bytes(record.value)}
         case ListRecord():
-            return {"type": "list", "value": [_string(each) for each in record.elements]}
+            return {"type": "list", "value": [json_of_bytes(each) for each in record.elements]}
         case SetRecord():
-            return {"type": "set", "value": [_string(each) for each in record.members]}
+            return {"type": "set", "value": [json_of_bytes(each) for each in record.members]}
         case SortedSetRecord():
             scores = [(member, _score(score)) for member, score in record.members]
             return {"type": "zset", "value": _mapping(scores)}
         case HashRecord():
-            values = [(field, _string(value)) for field, value in record.fields]
+            values = [(field, json_of_bytes(value)) for field, value in record.fields]
             content = {"type": "hash", "value": _mapping(values)}
             if record.field_deadlines_ms:
                 content["fields_expire_at_ms"] = _mapping(record.field_deadlines_ms.items())
@@ -88,14 +88,14 @@ def _stream(items: list[StreamItem]) -> dict[str, object]:
     for item in items:
         match item:
             case EntryItem(entry_id, fields):
-                pairs = zip(fields[::2], map(_string, fields[1::2]), strict=True)
+                pairs = zip(fields[::2], map(json_of_bytes, fields[1::2]), strict=True)
                 entries.append({"id": _id(entry_id), "fields": _mapping(pairs)})
             case HistoryItem(last_id, added, max_deleted_id):
                 history["last_id"], history["entries_added"] = _id(last_id), added
                 history["max_deleted_id"] = _id(max_deleted_id)
             case GroupItem(name, last_id, read):
                 groups.append(
-                    {"name": _string(name), "last_id": _id(last_id), "entries_read": read}
+                    {"name": json_of_bytes(name), "last_id": _id(last_id), "entries_read": read}
                 )
             case ConsumerItem():
                 consumers.append(_consumer(item))
@@ -106,8 +106,8 @@ def _stream(items: list[StreamItem]) -> dict[str, object]:
 
 def _consumer(item: ConsumerItem) -> dict[str, object]:
     return {
-        "group": _string(item.group),
-        "name": _string(item.name),
+        "group": json_of_bytes(item.group),
+        "name": json_of_bytes(item.name),
         "seen_at_ms": item.seen_ms,
         "active_at_ms": item.active_ms,
         "pending": [
@@ -121,7 +121,7 @@ def _id(raw: bytes) -> str:
     return format_id(raw).decode()
 
 
-def _string(data: bytes) -> str | dict[str, str]:
+def json_of_bytes(data: bytes) -> str | dict[str, str]:
     """Returns text as it is, and other bytes in base64."""
     if _find_control(data) is None:
         try:
@@ -137,6 +137,6 @@ def _score(score: float) -> float | str:
 
 def _mapping(pairs: Iterable[tuple[bytes, object]]) -> object:
     """Returns an object if all names are distinct text, else an array of pairs."""
-    named = [(_string(name), value) for name, value in pairs]
+    named = [(json_of_bytes(name), value) for name, value in pairs]
     by_text = {name: value for name, value in named if isinstance(name, str)}
     return by_text if len(by_text) == len(named) else named

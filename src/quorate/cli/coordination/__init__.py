@@ -1,0 +1,1 @@
+"""`quorate lock`, `watch` and `feed`."""
