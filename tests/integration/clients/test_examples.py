@@ -1,4 +1,4 @@
-"""A lost reply: plain clients execute twice, and the programs in `examples/` once."""
+"""The examples for other clients. After a lost reply, plain clients execute twice, these once."""
 
 import os
 import shutil
@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 import redis
 from tests.integration.lossy_proxy import losing_reply
+from tests.support.eventually import HANG_S, eventually
 from tests.support.soak import first_in_ci
+
+from quorate import Clerk, LockTimeoutError
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -23,14 +26,19 @@ client.incr(process.argv[2]).then(console.log).then(() => client.disconnect());
 PLAIN_RUBY = "require 'redis'; puts Redis.new(host: '127.0.0.1', port: ARGV[0].to_i).incr(ARGV[1])"
 
 
-def run(program, *arguments):
+def installed(program):
     if program == "python":
-        program = sys.executable
-    elif not shutil.which(program) or subprocess.call(
+        return sys.executable
+    if not shutil.which(program) or subprocess.call(
         [program, "-e", LIBRARIES[program]], env=ENVIRONMENT
     ):
         pytest.skip(f"needs {program} and its Redis client; see .ci/run")
-    return subprocess.check_output([program, *arguments], env=ENVIRONMENT, text=True).split()
+    return program
+
+
+def run(program, *arguments):
+    command = [installed(program), *arguments]
+    return subprocess.check_output(command, env=ENVIRONMENT, text=True).split()
 
 
 @pytest.mark.parametrize("kills", first_in_ci(True, False))
@@ -69,3 +77,29 @@ def test_plain_redis_py_executes_twice(healed_cluster, key):
         redis.Redis("127.0.0.1", port) as client,
     ):
         assert client.incr(key) == 2
+
+
+def test_javascript_shares_a_lock_with_python(healed_cluster, key):
+    leader = healed_cluster.leader()
+    addresses = [f"127.0.0.1:{healed_cluster.port(leader)}", *healed_cluster.servers]
+    command = [installed("node"), ROOT / "examples/lock.js", key, *addresses]
+    with Clerk(healed_cluster.servers) as clerk:
+        leases = clerk.sorted_set(f"quorate:lock:{key}:leases")
+        before = clerk.lock(key, ttl=HANG_S).acquire()
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=ENVIRONMENT, text=True
+        ) as node:
+            try:
+                eventually(lambda: leases.length() == 2, "JavaScript waits")
+                before.release()
+                token = int(node.stdout.readline().removeprefix("holding with token "))
+                healed_cluster.kill(leader)
+                lease = leases.slice()
+                eventually(lambda: leases.slice() != lease, "JavaScript renews its lease")
+                with pytest.raises(LockTimeoutError):
+                    clerk.lock(key, timeout=0).acquire()
+                assert node.communicate("\n", HANG_S)[0] == "released\n"
+            finally:
+                node.kill()
+        with clerk.lock(key, timeout=0) as after:
+            assert before.token < token < after.token

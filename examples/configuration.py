@@ -1,0 +1,20 @@
+"""A service that reloads its configuration as soon as it changes.
+
+quorate feed create config:    # once
+python configuration.py
+"""
+
+from quorate import Clerk
+
+
+def apply(values):
+    host = values.get(b"config:host", b"localhost").decode()
+    port = values.get(b"config:port", b"5432").decode()
+    print(f"using the database at {host}:{port}", flush=True)
+
+
+with Clerk() as clerk, clerk.mirror("config:") as config:
+    while True:
+        values, position = config.snapshot()  # one state: never half of a transaction
+        apply(values)
+        config.wait_for_change(since=position)  # also sees a change made during `apply`

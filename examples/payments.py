@@ -1,0 +1,61 @@
+"""A worker that pays each invoice in a queue once. Run as many as you like.
+
+python payments.py WORKER_NAME https://provider.example/payments
+"""
+
+import sys
+import urllib.error
+import urllib.request
+from http import HTTPStatus
+
+from quorate import Clerk, CommandError
+
+worker, provider_url = sys.argv[1:]
+RETRY_AFTER_S = 10
+
+
+def pay(number, cents):
+    """Returns the provider's receipt. A repeated key gets the first receipt, and pays nothing."""
+    headers = {"Idempotency-Key": f"invoice-{number.decode()}"}
+    request = urllib.request.Request(provider_url, b"cents=" + cents, headers)  # noqa: S310
+    try:
+        with urllib.request.urlopen(request, timeout=5) as response:  # noqa: S310
+            return response.read()
+    except urllib.error.HTTPError as error:
+        if error.code == HTTPStatus.PAYMENT_REQUIRED:
+            return b"declined"
+        raise
+
+
+def settle(clerk, entry):
+    number = entry.fields[b"number"]
+    receipt = clerk.hash("receipts").get(number)  # the provider forgets its keys, and this does not
+    if receipt is None:
+        receipt = pay(number, entry.fields[b"cents"])
+
+    def record(t):
+        t.hash("receipts").put(number, receipt)
+        t.stream("invoices").acknowledge("payers", entry.id)
+        t.stream("invoices").remove(entry.id)
+
+    clerk.transaction(record)
+
+
+with Clerk() as clerk:
+    invoices = clerk.stream("invoices")
+    try:
+        invoices.create_group("payers")
+    except CommandError as error:
+        if not str(error).startswith("BUSYGROUP"):  # another worker has created it
+            raise
+    cursor = None
+    while True:
+        # First an invoice that a worker has left unfinished, else a new one.
+        abandoned, cursor, _ = invoices.claim(
+            "payers", worker, idle=RETRY_AFTER_S, start=cursor or "0", limit=1
+        )
+        for entry in abandoned or invoices.read_group("payers", worker, limit=1, wait=1):
+            try:
+                settle(clerk, entry)
+            except OSError as error:  # paid or not: it stays pending, and is tried again
+                print(f"invoice {entry.fields[b'number'].decode()}: {error}", file=sys.stderr)
