@@ -21,6 +21,7 @@ markdown_extensions:
   - tables
   - toc: {permalink: true}
   - pymdownx.highlight
+  - pymdownx.snippets: {check_paths: true}
   - pymdownx.superfences
 
 plugins: [search]
@@ -43,7 +44,10 @@ nav:
       - Caches: develop/caches.md
       - Transactions: develop/transactions.md
       - Scripts: develop/scripts.md
-      - Locks: develop/locks.md
+      - Locks and elections: develop/locks.md
+      - Change feeds: develop/changes.md
+      - Locks and feeds in the shell: develop/shell-scripts.md
+      - Recipes: develop/recipes.md
       - Testing your program: develop/testing.md
       - Embedding: develop/embedding.md
       - Programs:
