@@ -13,6 +13,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
     "../README.md": {"greeting": b"hello, world"},
     "start.md": {"visits": b"1"},
+    "develop/changes.md": {"config:colour": b"blue", "revenue": b"30"},
     "develop/clerk.md": {"greeting": b"hello, world", "history": b"order 17;"},
     "develop/locks.md": {"report": b"finished", "quorate:locks": None},
     "develop/redis-py.md": {"visits": b"1", "placed": b"1"},
