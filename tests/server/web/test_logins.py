@@ -22,8 +22,10 @@ CALLS = {
     "delete": {"key": b"app:1", "seen": b""},
     "edit": {"key": b"app:1", "seen": b"", "value": b""},
     "expire": {"key": b"app:1", "ttl_s": None},
+    "feeds": {},
     "key": {"key": b"secret"},
     "keys": {},
+    "locks": {},
     "metrics": {},
     "remove": {"node": 2},
     "slow": {},
@@ -44,7 +46,7 @@ def cluster(tmp_path_factory):
         cluster.add_http_ports()
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
-        assert send(cluster, "ACL SETUSER app on >pass:wörd +@read -scan ~app:*") == b"OK"
+        assert send(cluster, "ACL SETUSER app on >pass:wörd +@read -scan -quorate.feed ~app:*") == b"OK"
         yield cluster
 
 

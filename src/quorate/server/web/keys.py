@@ -57,7 +57,7 @@ class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     cursor: _ValueCursor = "0"
 
 
-class _Excerpt(msgspec.Struct):
+class Excerpt(msgspec.Struct):
     """The beginning of a text, and the size of all of it."""
 
     data: bytes
@@ -68,9 +68,9 @@ async def list_keys(call: ApiCall) -> HttpResponse:
     """Lists the keys with a prefix, grouped by longer prefixes unless a text is searched for."""
     search, client = call.arguments(_Search), call.client
     await select(client, search.database)
-    pattern = _literal(search.prefix) + b"*"
+    pattern = literal(search.prefix) + b"*"
     if search.contains:
-        pattern += _literal(search.contains) + b"*"
+        pattern += literal(search.contains) + b"*"
     keys: list[bytes] = []
     groups: Counter[bytes] = Counter()
     cursor = search.cursor.encode()
@@ -120,14 +120,14 @@ async def show_key(call: ApiCall) -> HttpResponse:
 
 async def _read(
     client: NodeClient, kind: bytes, key: bytes, start: int, *, count: int, length: int
-) -> tuple[int, list[list[_Excerpt]]]:
+) -> tuple[int, list[list[Excerpt]]]:
     """Returns the next cursor, which is 0 at the end, and the rows."""
     last = start + count - 1
     following = last + 1 if last + 1 < length else 0
     match kind:
         case b"string":
             return 0, [
-                [_Excerpt(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
+                [Excerpt(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
             ]
         case b"list":
             return following, _rows(await client.call("LRANGE", key, start, last), 1)
@@ -184,11 +184,11 @@ def _as_dict(flat: list[Any]) -> dict[bytes, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _excerpt(element: bytes) -> _Excerpt:
-    return _Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element))
+def _excerpt(element: bytes) -> Excerpt:
+    return Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element))
 
 
-def _rows(elements: list[bytes], width: int) -> list[list[_Excerpt]]:
+def _rows(elements: list[bytes], width: int) -> list[list[Excerpt]]:
     cells = [*map(_excerpt, elements)]
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
@@ -198,6 +198,6 @@ async def select(client: NodeClient, database: int) -> None:
         await client.call("SELECT", database)
 
 
-def _literal(text: bytes) -> bytes:
+def literal(text: bytes) -> bytes:
     """Returns the pattern that matches only this text."""
     return re.sub(rb"[\\*?\[]", rb"\\\g<0>", text)

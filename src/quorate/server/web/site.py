@@ -9,7 +9,7 @@ from quorate.client.connection.access import Access
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.running_node import RunningNode
-from quorate.server.web import backup, key_changes, keys, operations, views
+from quorate.server.web import backup, coordination, key_changes, keys, operations, views
 from quorate.server.web.admission import (
     check_host,
     check_same_origin,
@@ -61,8 +61,10 @@ class Site:
             "/api/delete": key_changes.delete,
             "/api/edit": key_changes.edit,
             "/api/expire": key_changes.expire,
+            "/api/feeds": coordination.feeds,
             "/api/key": keys.show_key,
             "/api/keys": keys.list_keys,
+            "/api/locks": coordination.locks,
             "/api/login": views.login,
             "/api/metrics": views.metrics,
             "/api/remove": operations.remove,

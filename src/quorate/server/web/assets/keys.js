@@ -5,7 +5,7 @@ import { fromText, toText } from "./bytes.js";
 import { createString } from "./changes.js";
 import { h, show } from "./dom.js";
 import { counted } from "./format.js";
-import { title } from "./parts.js";
+import { searchField, searchForm, title } from "./parts.js";
 import { showValue } from "./value.js";
 
 const DATABASES = 16;
@@ -14,22 +14,14 @@ const compare = new Intl.Collator("en", { numeric: true }).compare;
 
 const link = (query) => `#keys?${new URLSearchParams(query)}`;
 
-function searchForm({ database, prefix, contains }) {
-  function onsubmit(event) {
-    event.preventDefault();
-    location.hash = link(new FormData(event.target));
-  }
-  const field = (label, name, value) =>
-    h("label", label, h("input", { name, value, autocapitalize: "off", autocomplete: "off", spellcheck: "false" }));
+function keySearch({ database, prefix, contains }) {
   const options = Array.from({ length: DATABASES }, (_, each) =>
     h("option", { selected: String(each) === database }, String(each)));
-  return h(
-    "form.search",
-    { role: "search", onsubmit },
-    field("Begins with", "prefix", prefix),
-    field("Then contains", "contains", contains),
+  return searchForm(
+    "keys",
+    searchField("Begins with", "prefix", prefix),
+    searchField("Then contains", "contains", contains),
     h("label", "Database", h("select", { name: "database" }, options)),
-    h("button.primary", "Search"),
   );
 }
 
@@ -115,7 +107,7 @@ export function keys({ root, query, attempt, onQuery }) {
     return true;
   });
   const create = h("button", { onclick: () => createString(database, search.prefix, onCreated) }, "New string");
-  root.append(title("Keys", "Grouped at each colon in their names.", create), searchForm(search), h("div.browser", list, value));
+  root.append(title("Keys", "Grouped at each colon in their names.", create), keySearch(search), h("div.browser", list, value));
   choose(query.get("key"));
   load();
 }

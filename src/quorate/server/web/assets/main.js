@@ -3,8 +3,10 @@
 import { hasLogin, look, read, repeat, setLogin } from "./api.js";
 import { clients } from "./clients.js";
 import { h, show } from "./dom.js";
+import { feeds } from "./feeds.js";
 import { History, PERIOD_MS } from "./history.js";
 import { keys } from "./keys.js";
+import { locks } from "./locks.js";
 import { loginForm } from "./login.js";
 import { members } from "./members.js";
 import { overview } from "./overview.js";
@@ -19,6 +21,8 @@ const SECTIONS = new Map([
   ["clients", ["Clients", clients]],
   ["slow", ["Slow", slow]],
   ["keys", ["Keys", keys]],
+  ["locks", ["Locks", locks]],
+  ["feeds", ["Feeds", feeds]],
 ]);
 const RETRY_MS = 2000;
 

@@ -1,6 +1,8 @@
 // Parts that several sections use.
 
+import { toText } from "./bytes.js";
 import { h } from "./dom.js";
+import { counted, size } from "./format.js";
 
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
 
@@ -25,3 +27,25 @@ export function table(headings, rows) {
 /** Shows what stands between backticks in a sentence of the node as code. */
 export const sentence = (text) =>
   text.split("`").map((part, position) => (position % 2 ? h("code", part) : part));
+
+/** Shows the beginning of some bytes, with a note if there are more. */
+export function excerpt(tag, { data, size: whole }) {
+  const shown = atob(data).length;
+  return h(tag, toText(data, true), shown < whole && h("span.soft", ` … (the first ${size(shown)} of ${size(whole)})`));
+}
+
+export const others = (count, noun) => count > 0 && h("p.soft", `and ${counted(count, `other ${noun}`)}`);
+
+export const searchField = (label, name, value) =>
+  h("label", label, h("input", { name, value, autocapitalize: "off", autocomplete: "off", spellcheck: "false" }));
+
+/** A form that opens a section with its fields in the address of the page. */
+export function searchForm(section, ...fields) {
+  function onsubmit(event) {
+    event.preventDefault();
+    location.hash = `#${section}?${new URLSearchParams(new FormData(event.target))}`;
+  }
+  return h("form.search", { role: "search", onsubmit }, fields, h("button.primary", "Search"));
+}
+
+export const nameFilter = (section, contains) => searchForm(section, searchField("Name contains", "contains", contains));

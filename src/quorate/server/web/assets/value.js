@@ -5,18 +5,12 @@ import { fromText, toText } from "./bytes.js";
 import { changeButtons } from "./changes.js";
 import { h, show } from "./dom.js";
 import { counted, duration, number, size } from "./format.js";
-import { badge, facts, sentence, table } from "./parts.js";
+import { badge, excerpt, facts, others, sentence, table } from "./parts.js";
 
 const HEADINGS = { list: ["Index", "Element"], hash: ["Field", "Value"], set: ["Member"], zset: ["Member", "#Score"] };
 const MAX_SHOWN_ROWS = 5000;
 
-function text(tag, { data, size: whole }) {
-  const shown = atob(data).length;
-  return h(tag, toText(data, true), shown < whole && h("span.soft", ` … (the first ${size(shown)} of ${size(whole)})`));
-}
-
-const data = (excerpt) => text("span.data", excerpt);
-const others = (count, noun) => count > 0 && h("p.soft", `and ${counted(count, `other ${noun}`)}`);
+const data = (bytes) => excerpt("span.data", bytes);
 
 function group({ name, last_id, pending, lag, consumers, consumer_count }) {
   const row = (each) => [data(each.name), number(each.pending), duration(each.idle_ms / 1000)];
@@ -29,7 +23,7 @@ function group({ name, last_id, pending, lag, consumers, consumer_count }) {
 }
 
 function stream({ groups, group_count }, entries) {
-  const field = ([name, value]) => h("div", text("span.data.soft", name), " ", data(value));
+  const field = ([name, value]) => h("div", excerpt("span.data.soft", name), " ", data(value));
   const row = ({ id, fields, field_count }) =>
     [h("span.data.whole", id), [fields.map(field), others(field_count - fields.length, "field")]];
   return [
@@ -42,7 +36,7 @@ function stream({ groups, group_count }, entries) {
 function content(found, rows) {
   const { type } = found;
   if (type === "stream") return stream(found, rows);
-  if (type === "string") return text("pre", rows[0][0]);
+  if (type === "string") return excerpt("pre", rows[0][0]);
   const cells = (row) => row.map(data);
   return table(HEADINGS[type], rows.map((row, index) => (type === "list" ? [number(index), ...cells(row)] : cells(row))));
 }
