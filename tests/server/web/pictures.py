@@ -16,7 +16,7 @@ from pathlib import Path
 import redis
 from PIL import Image
 from tests.server.web.browser import open_browser
-from tests.server.web.site import port_of, running_cluster
+from tests.server.web.site import contend, port_of, running_cluster
 
 PICTURES = Path(__file__).parents[3] / "docs" / "pictures"
 CHARTED_S = 28
@@ -35,6 +35,21 @@ def fill(client):
         pipeline.hset("shop:settings", "logo", b"\x89PNG\x1a\0\0")
         pipeline.sadd("shop:tags", "green", "black")
         pipeline.execute()
+
+
+def fill_locks(client):
+    for number, host in enumerate(("app-1", "app-2", "app-3"), 1):
+        own = f"{host}-{4100 + 37 * number}-{0x5F3A91 * number:08x}"
+        contend(client, "scheduler", f"{own}:1 10.0.0.{number}:80", ttl_ms=10_000 + 900 * number)
+        contend(client, "exports", f"{own}:2", ttl_ms=30_000 - 2_000 * number, limit=2)
+    contend(client, "daily-report", f"{own}:3", ttl_ms=60_000)
+
+
+def take_locks(browser, client, page):
+    fill_locks(client)
+    browser.driver.get(f"{page}#locks")
+    browser.find(".lock", "scheduler")
+    take(browser, "console-locks")
 
 
 def send_load(address, name, stop):
@@ -100,6 +115,7 @@ def main():
         browser.find("td", "CHF")
         browser.find(".names a")
         take(browser, "console-keys", scheme="dark")
+        take_locks(browser, cluster.redis(leader), page)
 
 
 if __name__ == "__main__":

@@ -9,6 +9,8 @@ from typing import NamedTuple
 from tests.support.cluster import PATIENT_FOLLOWERS, QUICK_ELECTION, Cluster
 from tests.support.eventually import HANG_S, eventually
 
+from quorate.client.core.coordination.scripts import LOCK_SCRIPT, NAMES_KEY
+
 
 class Answer(NamedTuple):
     status: int
@@ -75,3 +77,9 @@ def running_cluster(directory, *, nodes=3, serve_options=()):
 
 def port_of(cluster, node=1, login=""):
     return Port(cluster.local.http_addresses[node], login)
+
+
+def contend(client, name, contender, *, ttl_ms=600_000, limit=1):
+    """Takes a lock or joins its queue, and never renews the lease."""
+    keys = [f"quorate:lock:{name}:{part}" for part in ("holders", "queue", "leases")]
+    return client.eval(LOCK_SCRIPT, 4, *keys, NAMES_KEY, "acquire", contender, ttl_ms, limit)

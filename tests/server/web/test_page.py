@@ -13,6 +13,7 @@ from tests.support.cluster import PATIENT_FOLLOWERS, Connection
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE
 
+from quorate import Clerk
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import free_ports
 from quorate.server.disk.log_writer import SLOW_SYNC_S
@@ -104,6 +105,33 @@ def test_looking(browser, single, port):
         eventually(lambda t=text: t in browser.find("main").get_attribute("textContent"), text)
         assert browser.driver.execute_script("return document.documentElement.scrollWidth") <= 360
     client.close()
+
+
+def test_locks_and_feeds(browser, single, port):
+    with Clerk(single.servers) as clerk, single.redis(1) as client:
+        stream = f"quorate:feed:{MARKUP}"
+        client.execute_command("QUORATE.FEED", "ADD", stream, MARKUP, 10)
+        client.set(f"{MARKUP}1", "v")
+        with clerk.election(MARKUP, ttl=600).lead(f"<b>{MARKUP}") as held, clerk.lock("other"):
+            browser.driver.get(f"http://{port.address}/#locks")
+            browser.find("[role=status]", "2 locks")
+            browser.click("[name=contains]")
+            browser.press("<img", Keys.ENTER)
+            browser.find("[role=status]", "1 of 2 locks")
+            browser.find(".lock h2", MARKUP)
+            browser.find(".lock tr", f"<b>{MARKUP} {held.token}")
+            assert not browser.driver.find_elements("css selector", "main img, main b")
+            browser.emulate(width=360, height=700)
+            browser.find(".lock .badge", "leads")
+            assert browser.driver.execute_script("return document.body.scrollWidth") <= 360
+        browser.find("[role=status]", "0 locks")
+        browser.click("nav a", "Feeds")
+        browser.find("td", "1 of 10")
+        assert not browser.driver.find_elements("css selector", "main img")
+        browser.click("td a", stream)
+        browser.find("td", f"key {MARKUP}1")
+        client.execute_command("QUORATE.FEED", "DEL", stream)
+        client.delete(f"{MARKUP}1")
 
 
 def test_changing_keys(browser, single, port):

@@ -3,8 +3,9 @@
 import base64
 
 import pytest
-from tests.server.web.site import encoded
+from tests.server.web.site import contend, encoded
 
+from quorate.server.web.coordination import SHOWN_CONTENDERS, SHOWN_LOCKS, SHOWN_TEXT_BYTES
 from quorate.server.web.keys import SHOWN_ELEMENT_BYTES, SHOWN_STRING_BYTES
 from quorate.server.web.node_client import MAX_REPLY_BYTES
 
@@ -169,3 +170,50 @@ def test_deletion_spares_a_key_that_has_changed(port, client):
     assert port.call("delete", key=b"string", seen=b"newer").status == 200
     assert [port.call("delete", key=b"list").status for _ in range(2)] == [200, 404]
     assert client.dbsize() == 0
+
+
+def text_of(excerpt):
+    return base64.b64decode(excerpt["data"]).decode()
+
+
+def test_a_lock_shows_its_first_holders_and_its_first_waiters_in_order(port, client):
+    places = SHOWN_CONTENDERS + 1
+    replies = [
+        contend(client, "a:b", f"c:{number} {'v' * 300}", limit=places)
+        for number in range(2 * places + 1)
+    ]
+    (lock,) = port.call("locks").json()["locks"]
+    assert (text_of(lock["name"]), lock["limit"]) == ("a:b", places)
+    assert (lock["holder_count"], lock["waiter_count"]) == (places, places + 1)
+    assert len(lock["holders"]) == SHOWN_CONTENDERS
+    for holder in lock["holders"]:
+        assert holder["token"].encode() == replies[int(text_of(holder["id"])[2:])][1]
+        assert (text_of(holder["value"]), holder["value"]["size"]) == ("v" * SHOWN_TEXT_BYTES, 300)
+        assert 0 < holder["lease_ms"] <= 600_000
+    waiters = [text_of(waiter["id"]) for waiter in lock["waiters"]]
+    assert waiters == [f"c:{places + place}" for place in range(SHOWN_CONTENDERS)]
+
+
+@pytest.mark.parametrize("count", [SHOWN_LOCKS + 1, pytest.param(10_000, marks=pytest.mark.soak)])
+def test_of_many_locks_some_are_shown_and_any_is_found(port, client, count):
+    with client.pipeline(transaction=False) as pipeline:
+        for number in range(count):
+            contend(pipeline, f"[{number}]", "c:1")
+        pipeline.execute()
+    some = port.call("locks").json()
+    assert (some["count"], len(some["locks"]), some["is_cut"]) == (count, SHOWN_LOCKS, True)
+    one = port.call("locks", contains=b"[7]").json()
+    assert ([text_of(lock["name"]) for lock in one["locks"]], one["is_cut"]) == (["[7]"], False)
+
+
+def test_locks_that_a_user_cannot_read_are_only_counted(port, client):
+    for name in ("own", "own-broken", "secret"):
+        contend(client, name, "c:1")
+    client.set("quorate:lock:own-broken:queue", "no list")
+    rules = ["+@read", "+eval_ro", "%R~quorate:locks", "%R~quorate:lock:own*"]
+    client.execute_command("ACL", "SETUSER", "viewer", "on", ">word", *rules)
+    client.acl_log_reset()
+    found = port._replace(login="viewer:word").call("locks").json()
+    assert ([text_of(lock["name"]) for lock in found["locks"]], found["unreadable"]) == (["own"], 2)
+    assert client.acl_log() == []
+    client.acl_deluser("viewer")

@@ -5,7 +5,6 @@ from typing import Any
 
 import msgspec
 
-from quorate.client.core.coordination.scripts import NAMES_KEY
 from quorate.server.web.api_call import ApiCall
 from quorate.server.web.keys import SCAN_COUNT, Excerpt, literal
 from quorate.server.web.messages import HttpResponse, json_response
@@ -19,6 +18,7 @@ SHOWN_FEEDS = 500
 MAX_LOCK_SCANS = 80
 """With `SCAN_COUNT`, one call examines about 20,000 names."""
 
+_NAMES_KEY = b"quorate:locks"
 _LOCKS_SCRIPT = files(__package__).joinpath("locks.lua").read_bytes()
 _LIMITS = (SHOWN_LOCKS, MAX_LOCK_SCANS, SCAN_COUNT, SHOWN_CONTENDERS, SHOWN_TEXT_BYTES)
 
@@ -31,9 +31,9 @@ async def locks(call: ApiCall) -> HttpResponse:
     """Describes some of the locks that the user may read, in the order of their names."""
     pattern = b"*" + literal(call.arguments(_NameFilter).contains) + b"*"
     found, unreadable, is_cut = [], 0, 0
-    count = await call.client.call("ZCARD", NAMES_KEY)
+    count = await call.client.call("ZCARD", _NAMES_KEY)
     if count:  # else the cluster's level may be too low for the script
-        script = ("EVAL_RO", _LOCKS_SCRIPT, 1, NAMES_KEY)
+        script = ("EVAL_RO", _LOCKS_SCRIPT, 1, _NAMES_KEY)
         found, unreadable, is_cut = await call.client.call(*script, pattern, *_LIMITS)
     shown = [_lock(lock) for lock in sorted(found, key=lambda lock: lock[0])]
     return json_response(

@@ -1,10 +1,10 @@
 // Shows one key: what it is, and its value a part at a time.
 
 import { read } from "./api.js";
-import { fromText, toText } from "./bytes.js";
+import { fromText } from "./bytes.js";
 import { changeButtons } from "./changes.js";
 import { h, show } from "./dom.js";
-import { counted, duration, number, size } from "./format.js";
+import { duration, number, size } from "./format.js";
 import { badge, excerpt, facts, others, sentence, table } from "./parts.js";
 
 const HEADINGS = { list: ["Index", "Element"], hash: ["Field", "Value"], set: ["Member"], zset: ["Member", "#Score"] };
