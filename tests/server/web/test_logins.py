@@ -46,7 +46,10 @@ def cluster(tmp_path_factory):
         cluster.add_http_ports()
         cluster.start()
         asyncio.run(cluster.wait_until_serving())
-        assert send(cluster, "ACL SETUSER app on >pass:wörd +@read -scan -quorate.feed ~app:*") == b"OK"
+        assert (
+            send(cluster, "ACL SETUSER app on >pass:wörd +@read -scan -quorate.feed ~app:*")
+            == b"OK"
+        )
         yield cluster
 
 
