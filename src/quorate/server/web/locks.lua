@@ -6,6 +6,8 @@
 --
 -- A text is {its beginning, its size}. A contender is {id, value or nil, token or nil, ms left}.
 
+local MAX_UNREADABLE = 500 -- checking a lock costs far more than scanning its name
+
 local names, pattern, scan_count = KEYS[1], ARGV[1], ARGV[4]
 local max_locks, max_scans = tonumber(ARGV[2]), tonumber(ARGV[3])
 local max_contenders, max_text_bytes = tonumber(ARGV[5]), tonumber(ARGV[6])
@@ -62,7 +64,7 @@ for _ = 1, max_scans do
   local scanned = call('ZSCAN', names, cursor, 'MATCH', pattern, 'COUNT', scan_count)
   cursor = scanned[1]
   for at = 1, #scanned[2], 2 do
-    if #locks == max_locks then return {locks, unreadable, 1} end
+    if #locks == max_locks or unreadable == MAX_UNREADABLE then return {locks, unreadable, 1} end
     local has_run, lock = pcall(describe_lock, scanned[2][at]) -- a key may have another type
     if has_run and lock then locks[#locks + 1] = lock else unreadable = unreadable + 1 end
   end
