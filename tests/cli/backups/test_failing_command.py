@@ -20,6 +20,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import Place
+from quorate.replica.new_history import NewHistory
 from quorate.runtime.files.disk import DirectoryDisk
 
 NEW_CLUSTER = ("--cluster-id=new", "--client=127.0.0.1:1", "--peer=127.0.0.1:2")
@@ -145,7 +146,9 @@ def test_a_failure_after_the_check_shows_no_value_and_can_be_repeated(tmp_path, 
         return fail(call, key, offset, value) if value == b"x" or os.getpid() == checker else 0
 
     member = Member(NodeId(1), "127.0.0.1:2", "127.0.0.1:1", "data")
-    recover = partial(recover_without, cluster_id="new", member=member, timeout_s=HANG_S)
+    recover = partial(
+        recover_without, cluster_id="new", member=member, history=NewHistory(0), timeout_s=HANG_S
+    )
     monkeypatch.setattr(COMMANDS[b"SETRANGE"], "run", fail_also_here)
     with DirectoryDisk(data) as disk:
         with pytest.raises(CommandFailure, match=r"5:2 .* is not complete") as raised:
