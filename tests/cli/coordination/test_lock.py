@@ -73,10 +73,11 @@ def test_a_taken_lock_and_a_refusal_have_their_own_statuses(quorate, servers, cl
 
 @pytest.mark.long
 def test_the_command_has_input_output_a_token_and_its_status(servers, clerk, key):
-    line = "cat; echo $QUORATE_LOCK_TOKEN; echo warning >&2; exit 7"
+    line = "cat; echo $QUORATE_LOCK_TOKEN; echo warning $LC_CTYPE >&2; exit 7"
+    cron = {"LANG": "", "LC_ALL": "", "LC_CTYPE": ""}  # Python then sets LC_CTYPE for itself
     with clerk.semaphore(key, 2, ttl=HANG_S) as other:
         ended = running.quorate(
-            "lock", servers, "--limit=2", key, "--", "sh", "-c", line, stdin=b"token "
+            "lock", servers, "--limit=2", key, "--", "sh", "-c", line, stdin=b"token ", env=cron
         )
     assert (ended.returncode, ended.stderr) == (7, b"warning\n")
     assert int(ended.stdout.removeprefix(b"token ")) > other.token
@@ -123,7 +124,7 @@ def test_the_command_ends_when_its_guard_is_killed(servers, clerk, key):
 @pytest.mark.long
 def test_the_command_of_a_stopped_holder_ends_before_the_next_holder_begins(servers, clerk, key):
     line = "trap '' TERM; echo $$; exec sleep 3600"
-    with locking(servers, "--ttl=4", key, line=line) as process:
+    with locking(servers, "--ttl=6", key, line=line) as process:
         pid = int(process.stdout.readline())
         process.send_signal(signal.SIGSTOP)
         with clerk.lock(key), pytest.raises(ProcessLookupError):

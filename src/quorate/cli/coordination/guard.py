@@ -31,6 +31,7 @@ from quorate.cli.coordination.linux import (
     SignalQueue,
     adopt_orphans,
     die_with_parent,
+    initial_environment,
     signal_descendants,
     uptime_s,
 )
@@ -144,6 +145,7 @@ def _main(orders: int, reports: int, grace_s: float, deadline: float, words: lis
     try:
         command = subprocess.Popen(  # noqa: S603 - the user's own command
             words,
+            env=initial_environment(),
             close_fds=False,
             preexec_fn=_prepare_command,  # noqa: PLW1509 - this process has no threads
         )

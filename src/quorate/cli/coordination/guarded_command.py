@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from quorate.cli.coordination import guard
 from quorate.cli.coordination.guard import KILL_INTERVAL_S, MESSAGE, Order, Report
-from quorate.cli.coordination.linux import adopt_orphans, signal_descendants
+from quorate.cli.coordination.linux import adopt_orphans, initial_environment, signal_descendants
 
 
 class GuardKilledError(Exception):
@@ -28,7 +28,12 @@ class GuardedCommand:
     """
 
     def __init__(
-        self, words: Sequence[str], variables: Mapping[str, str], *, grace_s: float, deadline: float
+        self,
+        words: Sequence[str],
+        variables: Mapping[bytes, bytes],
+        *,
+        grace_s: float,
+        deadline: float,
     ) -> None:
         adopt_orphans()  # in case the guard is killed
         guard_orders, self._orders = os.pipe()
@@ -40,7 +45,7 @@ class GuardedCommand:
         try:
             self._guard = subprocess.Popen(  # noqa: S603 - our own program
                 [sys.executable, "-P", "-m", guard.__name__, *numbers, *words],
-                env={**os.environ, **variables},
+                env={**initial_environment(), **variables},
                 close_fds=False,  # the command gets what the shell has opened, as with `3<file`
             )
         finally:

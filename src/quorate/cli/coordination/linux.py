@@ -34,6 +34,12 @@ def die_with_parent() -> None:
     _checked(_libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)))
 
 
+def initial_environment() -> dict[bytes, bytes]:
+    """Returns the variables that this process was given; under cron, Python adds `LC_CTYPE`."""
+    entries = Path("/proc/self/environ").read_bytes().split(b"\0")
+    return {name: value for name, _, value in (e.partition(b"=") for e in entries) if name}
+
+
 def signal_descendants(*numbers: int) -> None:
     """Sends signals to all descendants, except those that run as another user."""
     for pid in _descendants():

@@ -170,7 +170,7 @@ class _Run:
         if report is Report.NOT_STARTED:
             raise _cannot_run(self._words[0], number)
         if report is Report.TOO_LATE:
-            raise self._lost("the command was ended")
+            raise self._lost("the command was ended. A longer --ttl outlasts longer outages")
         if not was_held:
             raise self._lost("another holder may have run before the command finished")
         return number
@@ -182,7 +182,7 @@ class _Run:
             await asyncio.sleep(_DEADLINE_INTERVAL_S)
         command = GuardedCommand(
             self._words,
-            {TOKEN_VARIABLE: str(held.token)},
+            {TOKEN_VARIABLE.encode(): b"%d" % held.token},
             grace_s=self._grace_s,
             deadline=_end_of_lease(held),
         )
@@ -208,9 +208,7 @@ class _Run:
 
     def _lost(self, consequence: str) -> CommandFailure:
         return CommandFailure(
-            f"the lock {self._name!r} was lost, and {consequence}. A longer --ttl outlasts longer "
-            "outages and pauses",
-            ExitStatus.LOCK_LOST,
+            f"the lock {self._name!r} was lost, and {consequence}", ExitStatus.LOCK_LOST
         )
 
 
@@ -256,7 +254,9 @@ def _check_program(program: str) -> None:
 
 def _cannot_run(program: str, error_number: int) -> CommandFailure:
     reason = os.strerror(error_number)
-    if " " in program or error_number == errno.ENOEXEC:
+    if error_number == errno.ENOEXEC:
+        reason += ". A script needs a first line such as `#!/bin/sh`"
+    elif " " in program:
         reason += ". No shell is used: for a line of shell, write `sh -c 'LINE'`"
     status = ExitStatus.NOT_FOUND if error_number == errno.ENOENT else ExitStatus.NOT_EXECUTABLE
     return CommandFailure(f"cannot run {program!r}: {reason}", status)

@@ -146,7 +146,8 @@ def _lines(
         ) from error
     except PositionTooOldError as error:
         raise CommandFailure(
-            "the feed no longer has all changes after this position: start again with --contents"
+            "the feed no longer has all changes after this position, because it was trimmed, "
+            "created again or restored: start again with --contents"
         ) from error
 
 
