@@ -1,0 +1,1 @@
+"""The parts of `benchmarks.fencing`: contenders, the resource, the faults, and the verdict."""
