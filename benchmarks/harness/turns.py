@@ -6,7 +6,7 @@ import random
 import statistics
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from benchmarks.harness.comparison_tables import Results
@@ -134,13 +134,20 @@ def report(progress: str) -> None:
 def measure_pair(
     systems: Sequence[System], load: Load, *, rounds: int, seconds: float
 ) -> list[list[Sample]]:
+    """Returns the samples of two systems under one load."""
+    return alternate(systems, lambda system: run_load(system, load, seconds=seconds), rounds)
+
+
+def alternate(
+    systems: Sequence[System], take_turn: Callable[[System], Sample], rounds: int
+) -> list[list[Sample]]:
     """Returns the samples of two systems, which alternate in going first."""
     samples: dict[System, list[Sample]] = {system: [] for system in systems}
     for number in range(rounds):
         for system in systems[:: -1 if number % 2 else 1]:
             system.find_leader()
             wait_until_idle(systems)
-            samples[system].append(run_load(system, load, seconds=seconds))
+            samples[system].append(take_turn(system))
     return list(samples.values())
 
 

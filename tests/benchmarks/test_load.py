@@ -2,6 +2,7 @@
 
 import pytest
 import redis
+from benchmarks.harness.systems.coordination_loads import lock_load, watch_load
 from benchmarks.harness.systems.load import (
     Load,
     LoadError,
@@ -53,6 +54,31 @@ def test_values_are_written_and_read(system, value_bytes):
 def test_read_of_missing_key_fails_the_load(system):
     with pytest.raises(LoadError, match=r"\$-1|lacks the value|error -101"):
         run_load(system, Load("GET", 1, keys=10**9), operations=10)
+
+
+with_coordination = pytest.mark.parametrize(
+    "system", [Quorate, pytest.param(Etcd, marks=pytest.mark.long)], indirect=True
+)
+
+
+@with_coordination
+def test_watchers_get_each_write(system):
+    sample = run_load(system, watch_load(system, 4, 0), operations=3)
+    assert sample.operations == sum(sample.latencies_us.values()) == 3
+
+
+@with_coordination
+def test_first_grant_of_a_lock_is_no_handover(system):
+    assert run_load(system, lock_load(system, 3), operations=3).operations == 2
+
+
+@pytest.mark.parametrize("system", [Quorate], indirect=True)
+def test_second_holder_of_a_lock_fails_the_load(system):
+    with redis.Redis.from_url(f"redis://{system.servers[0]}") as client:
+        grants_always = client.script_load("return {'held', '1', 0}")
+    load = lock_load(system, 2, hold_s=600)._replace(arguments=(grants_always,))
+    with pytest.raises(LoadError, match="two connections hold the lock"):
+        run_load(system, load, operations=2)
 
 
 @pytest.fixture(

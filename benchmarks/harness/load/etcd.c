@@ -1,9 +1,12 @@
-// etcd's KV service (rpc.proto in its source): protobuf in gRPC over HTTP/2 (RFC 9113).
-// Each operation is a stream, and the streams of a pipeline run concurrently.
+// etcd's services (rpc.proto and v3lock.proto in its source): protobuf in gRPC over HTTP/2
+// (RFC 9113). Each operation is a stream, and the streams of a pipeline run concurrently.
 
 #include "load.h"
 
 #include <err.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 // Frame types, flags and settings: RFC 9113 §6
@@ -16,7 +19,9 @@ enum { DEFAULT_WINDOW = 65535, RECEIVE_WINDOW = 1 << 30 };
 enum { INDEXED = 0x80, ADD_TO_TABLE = 0x40, METHOD_POST = 3, SCHEME_HTTP = 6, NEWEST_ENTRY = 62 };
 // Numbers of protobuf fields
 enum { KEY = 1, VALUE = 2, TXN_SUCCESS = 2, REQUEST_RANGE = 1, REQUEST_PUT, REQUEST_DELETE };
-enum { LENGTH_DELIMITED = 2, GRPC_PREFIX_BYTES = 5 };
+enum { CREATE_REQUEST = 1, RANGE_END = 2, LEASE_TTL = 1, LEASE_ID = 2, LOCK_NAME = 1 };
+enum { VARINT, LENGTH_DELIMITED = 2, GRPC_PREFIX_BYTES = 5 };
+enum { MAX_HEADERS = 8, LEASE_S = 600 };
 
 typedef struct {
     uint32_t id;
@@ -30,6 +35,10 @@ typedef struct {
     int64_t window, initial_stream_window; // for sending
     size_t received_bytes;                 // since the last WINDOW_UPDATE
     Buffer ping_replies;
+    const char *table[MAX_HEADERS]; // the header values in the server's table, oldest first
+    size_t table_size;
+    uint64_t lease;
+    bool is_watching; // etcd has confirmed the watch
 } State;
 
 typedef struct {
@@ -46,12 +55,15 @@ static void move_all(Buffer *target, Buffer *source) {
 
 // ------------------------------------------------------------------ protobuf and gRPC
 
+static void append_number(Buffer *message, int field, int type, uint64_t number) {
+    append_big_endian(message, field << 3 | type, 1);
+    for (; number >= 0x80; number >>= 7)
+        append_big_endian(message, number | 0x80, 1);
+    append_big_endian(message, number, 1);
+}
+
 static void append_field(Buffer *message, int field, const void *data, size_t size) {
-    append_big_endian(message, field << 3 | LENGTH_DELIMITED, 1);
-    size_t rest = size;
-    for (; rest >= 0x80; rest >>= 7)
-        append_big_endian(message, rest | 0x80, 1);
-    append_big_endian(message, rest, 1);
+    append_number(message, field, LENGTH_DELIMITED, size);
     append(message, data, size);
 }
 
@@ -71,10 +83,41 @@ static void append_step(Buffer *txn, int kind, const char *key, const char *valu
     consume(&step, step.size);
 }
 
-// Appends the message of an operation, and returns its method.
-static const char *append_operation(Buffer *message, const char *key) {
+// Each of these four appends a message, and returns its method.
+
+static const char *append_watch(Buffer *message) {
+    static Buffer request;
+    append_field(&request, KEY, "key:", 4);
+    append_field(&request, RANGE_END, "key;", 4);
+    append_field(message, CREATE_REQUEST, request.data, request.size);
+    consume(&request, request.size);
+    return "/etcdserverpb.Watch/Watch";
+}
+
+static const char *append_lease_grant(Buffer *message, uint64_t lease) {
+    append_number(message, LEASE_TTL, VARINT, LEASE_S);
+    append_number(message, LEASE_ID, VARINT, lease);
+    return "/etcdserverpb.Lease/LeaseGrant";
+}
+
+static const char *append_lock_call(Buffer *message, const Channel *channel) {
+    uint64_t lease = ((State *)channel->state)->lease;
+    if (channel->holds_lock) {
+        char key[32]; // as etcd names it. With a wrong name, no other contender would get the lock
+        append_field(message, KEY, key, snprintf(key, sizeof key, "lock/%" PRIx64, lease));
+        return "/v3lockpb.Lock/Unlock";
+    }
+    append_field(message, LOCK_NAME, "lock", 4);
+    append_number(message, LEASE_ID, VARINT, lease);
+    return "/v3lockpb.Lock/Lock";
+}
+
+static const char *append_operation(Buffer *message, const Channel *channel, const char *key) {
     switch (load.operation) {
+    case LOCK:
+        return append_lock_call(message, channel);
     case FILL:
+    case WATCH:
     case SET:
         append_request(message, key, load.value, load.value_bytes);
         return "/etcdserverpb.KV/Put";
@@ -93,7 +136,7 @@ static const char *append_operation(Buffer *message, const char *key) {
 }
 
 // A failed call has a status and no message, so the compressed status need not be decoded.
-static void check_reply(const Buffer *reply) {
+static void check_reply(const State *state, const Buffer *reply) {
     // A message begins with a ResponseHeader: a tag, a length of one byte, and the content.
     size_t content_at = GRPC_PREFIX_BYTES + 2;
     if (reply->size < content_at ||
@@ -101,6 +144,7 @@ static void check_reply(const Buffer *reply) {
         errx(1, "etcd reports an error");
     size_t body_at = content_at + reply->data[content_at - 1];
     bool has_value = load.operation == GET || load.operation == MULTI;
+    has_value |= state->is_watching;
     if (has_value && reply->size < body_at + KEY_BYTES + load.value_bytes)
         errx(1, "etcd's reply lacks the value");
 }
@@ -123,42 +167,31 @@ static void widen_window(Buffer *output, size_t size) {
     append_big_endian(output, size, 4);
 }
 
-static void open_connection(Channel *channel) {
-    State *state = channel->state;
-    state->streams = allocate(load.pipeline, sizeof(Stream));
-    state->window = state->initial_stream_window = DEFAULT_WINDOW;
-    append_text(&channel->output, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-    begin_frame(&channel->output, SETTING_BYTES, SETTINGS, 0, 0);
-    append_big_endian(&channel->output, INITIAL_WINDOW_SIZE, 2);
-    append_big_endian(&channel->output, RECEIVE_WINDOW, 4);
-    widen_window(&channel->output, RECEIVE_WINDOW);
+// The first use of a header puts it into the server's table, and later streams refer to it.
+static void append_header(Buffer *block, State *state, const char *name, const char *value) {
+    for (size_t index = 0; index < state->table_size; index++)
+        if (strcmp(state->table[index], value) == 0) {
+            append_big_endian(block, INDEXED | (NEWEST_ENTRY + state->table_size - 1 - index), 1);
+            return;
+        }
+    state->table[state->table_size++] = value;
+    append_big_endian(block, ADD_TO_TABLE, 1);
+    append_big_endian(block, strlen(name), 1);
+    append_text(block, name);
+    append_big_endian(block, strlen(value), 1);
+    append_text(block, value);
 }
 
-// The first stream puts the headers into the server's table, and later streams refer to them.
-static void queue_headers(Buffer *output, uint32_t stream, const char *method) {
+static void queue_headers(Channel *channel, uint32_t stream, const char *method) {
     static Buffer block;
-    const char *headers[][2] = {
-        {":path", method},
-        {":authority", "etcd"},
-        {"content-type", "application/grpc"},
-        {"te", "trailers"},
-    };
-    size_t count = sizeof headers / sizeof *headers;
     append_big_endian(&block, INDEXED | METHOD_POST, 1);
     append_big_endian(&block, INDEXED | SCHEME_HTTP, 1);
-    for (size_t index = 0; index < count; index++) {
-        if (stream > 1) {
-            append_big_endian(&block, INDEXED | (NEWEST_ENTRY + count - 1 - index), 1);
-            continue;
-        }
-        append_big_endian(&block, ADD_TO_TABLE, 1);
-        for (size_t part = 0; part < 2; part++) {
-            append_big_endian(&block, strlen(headers[index][part]), 1);
-            append_text(&block, headers[index][part]);
-        }
-    }
-    begin_frame(output, block.size, HEADERS, END_HEADERS, stream);
-    move_all(output, &block);
+    append_header(&block, channel->state, ":path", method);
+    append_header(&block, channel->state, ":authority", "etcd");
+    append_header(&block, channel->state, "content-type", "application/grpc");
+    append_header(&block, channel->state, "te", "trailers");
+    begin_frame(&channel->output, block.size, HEADERS, END_HEADERS, stream);
+    move_all(&channel->output, &block);
 }
 
 static int64_t smaller(int64_t first, int64_t second) {
@@ -173,7 +206,7 @@ static void queue_data(Channel *channel, Stream *stream) {
         if (window <= 0)
             return;
         size_t size = smaller(smaller(window, MAX_FRAME_BYTES), stream->unsent.size);
-        int flags = size == stream->unsent.size ? END_STREAM : 0;
+        int flags = size == stream->unsent.size && !is_watcher(channel) ? END_STREAM : 0;
         begin_frame(&channel->output, size, DATA, flags, stream->id);
         append(&channel->output, stream->unsent.data, size);
         consume(&stream->unsent, size);
@@ -182,23 +215,55 @@ static void queue_data(Channel *channel, Stream *stream) {
     }
 }
 
-static void request(Channel *channel, const char *key) {
-    static Buffer message;
+static void call(Channel *channel, const char *method, Buffer *message) {
     State *state = channel->state;
     uint32_t id = 2 * state->requests++ + 1;
     Stream *stream = stream_of(state, id);
     stream->id = id;
     stream->credit = 0;
-    const char *method = append_operation(&message, key);
     append_big_endian(&stream->unsent, false, 1); // compressed
-    append_big_endian(&stream->unsent, message.size, 4);
-    move_all(&stream->unsent, &message);
+    append_big_endian(&stream->unsent, message->size, 4);
+    move_all(&stream->unsent, message);
     move_all(&channel->output, &state->ping_replies);
-    queue_headers(&channel->output, id, method);
+    queue_headers(channel, id, method);
     queue_data(channel, stream);
 }
 
+static void request(Channel *channel, const char *key) {
+    static Buffer message;
+    call(channel, append_operation(&message, channel, key), &message);
+}
+
+static void open_connection(Channel *channel) {
+    static Buffer message;
+    State *state = channel->state;
+    state->streams = allocate(load.pipeline, sizeof(Stream));
+    state->window = state->initial_stream_window = DEFAULT_WINDOW;
+    append_text(&channel->output, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    begin_frame(&channel->output, SETTING_BYTES, SETTINGS, 0, 0);
+    append_big_endian(&channel->output, INITIAL_WINDOW_SIZE, 2);
+    append_big_endian(&channel->output, RECEIVE_WINDOW, 4);
+    widen_window(&channel->output, RECEIVE_WINDOW);
+    if (is_watcher(channel)) {
+        call(channel, append_watch(&message), &message);
+    } else if (load.operation == LOCK) {
+        state->lease = (uint64_t)lrand48() << 31 | lrand48();
+        call(channel, append_lease_grant(&message, state->lease), &message);
+    }
+}
+
 // ------------------------------------------------------------------ HTTP/2: receiving
+
+// Returns whether a watcher's next message is complete. No second one is under way.
+static bool take_watch_message(State *state, Buffer *reply) {
+    if (reply->size < GRPC_PREFIX_BYTES ||
+        reply->size < GRPC_PREFIX_BYTES + read_big_endian(reply->data + 1, 4))
+        return false;
+    check_reply(state, reply);
+    consume(reply, reply->size);
+    state->is_watching = true;
+    return true;
+}
 
 // Returns whether the frame finishes an operation or the handshake.
 static bool accept_frame(Channel *channel, Frame frame) {
@@ -208,17 +273,17 @@ static bool accept_frame(Channel *channel, Frame frame) {
     case DATA:
         append(&stream->reply, frame.payload, frame.size);
         state->received_bytes += frame.size;
-        break;
+        return is_watcher(channel) && take_watch_message(state, &stream->reply);
     case HEADERS:
         if (!(frame.flags & END_STREAM))
             break;
-        check_reply(&stream->reply);
+        check_reply(state, &stream->reply);
         consume(&stream->reply, stream->reply.size);
         stream->id = 0;
         return true;
     case SETTINGS:
         if (frame.flags & ACK)
-            return true;
+            return !state->requests; // a handshake with a call ends with its reply
         for (size_t at = 0; at + SETTING_BYTES <= frame.size; at += SETTING_BYTES)
             if (read_big_endian(frame.payload + at, 2) == INITIAL_WINDOW_SIZE)
                 state->initial_stream_window = read_big_endian(frame.payload + at + 2, 4);

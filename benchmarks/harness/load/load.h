@@ -11,7 +11,7 @@ enum { KEY_BYTES = 16, MAX_PIPELINE = 1024, MAX_VALUE_BYTES = 1024 * 1024, MAX_A
 // FILL creates its keys. resp.c has the commands of each operation.
 typedef enum {
     FILL, SET, GET, SET_EX, INCR, MULTI, LPUSH, HSET, SADD, ZADD, LRANGE, ZRANGE,
-    UPDATE_USER, TOKEN_BUCKET, JOB_SCRIPT, LIST_QUEUE, STREAM_QUEUE,
+    UPDATE_USER, TOKEN_BUCKET, JOB_SCRIPT, LIST_QUEUE, STREAM_QUEUE, WATCH, LOCK,
     OPERATION_COUNT
 } Operation;
 
@@ -40,8 +40,9 @@ typedef struct {
 typedef struct {
     Buffer input, output;
     size_t number;
-    bool is_worker; // it takes the jobs of a queue
-    void *state;    // the protocol's own, zeroed at first
+    bool is_worker;  // it takes the jobs of a queue, or watches
+    bool holds_lock; // so its next operation is the release
+    void *state;     // the protocol's own, zeroed at first
 } Channel;
 
 typedef struct {
@@ -49,7 +50,7 @@ typedef struct {
     size_t state_bytes;
     // Begins a handshake, which `receive` counts like an operation.
     void (*open)(Channel *);
-    // Queues one operation.
+    // Queues one operation. A watcher gets no such call: each change finishes an operation.
     void (*request)(Channel *, const char *key);
     // Consumes complete replies, and returns the number of operations that they finish.
     // Ends the program if a reply is not that of a successful operation.
@@ -59,6 +60,10 @@ typedef struct {
 } Protocol;
 
 extern const Protocol resp, etcd, zookeeper;
+
+static inline bool is_watcher(const Channel *channel) {
+    return channel->is_worker && load.operation == WATCH;
+}
 
 // Returns zeroed memory.
 void *allocate(size_t count, size_t size);

@@ -3,7 +3,7 @@
 //     load --protocol resp|etcd|zookeeper --server IP:PORT [--server ...]
 //          [--operation SET] [--connections 1] [--pipeline 1] [--keys 1] [--value-bytes 64]
 //          [--warm-up SECONDS] [--seconds SECONDS] [--operations COUNT] [--in-order]
-//          [--ca FILE] [--argument TEXT ...] [--waitaof]
+//          [--ca FILE] [--argument TEXT ...] [--waitaof] [--watchers COUNT] [--pause SECONDS]
 //
 // Keys are chosen at random, unless --in-order is given. With --ca it uses TLS. With the variable
 // LOAD_PASSWORD, RESP connections log in. With --waitaof they send `WAITAOF 1 1 0` behind each
@@ -17,26 +17,30 @@
 // for a job, and the connection adds one. The next job follows when both are finished, so no
 // backlog grows, and only jobs that went all the way are counted.
 //
+// With --watchers there is one connection that writes. An operation lasts until each watcher has
+// received the write, and the next one begins after --pause.
+//
+// For a lock, each connection acquires it, holds it for --pause, releases it, and repeats this. An
+// operation is a grant to another connection than the last holder, and its latency counts from the
+// release. A grant while the lock is held is an error.
+//
 // It is in C because it shares the processors with the servers that it measures.
 
 #include "load.h"
+#include "options.h"
 #include "tls.h"
 
-#include <arpa/inet.h>
 #include <err.h>
 #include <errno.h>
-#include <getopt.h>
-#include <math.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <time.h>
+#include <unistd.h>
 
 enum {
-    MAX_SERVERS = 16,
-    MAX_CONNECTIONS = 100000,
     MAX_EVENTS = 1024,
     READ_BYTES = 64 * 1024,
     SILENCE_TIMEOUT_MS = 60000,
@@ -48,7 +52,9 @@ enum {
 
 typedef struct Connection {
     Channel channel;
-    struct Connection *partner; // the worker of a producer, the producer of a worker, or NULL
+    struct Connection *workers;  // of a producer: the first of `options.workers`
+    struct Connection *producer; // of a worker
+    size_t busy_workers;
     int socket;
     SSL *tls; // or NULL
     bool is_blocked; // the socket has not taken all output
@@ -56,23 +62,18 @@ typedef struct Connection {
     double sent_s;
 } Connection;
 
-Load load = {.operation = SET, .pipeline = 1, .value_bytes = 64};
-
-static struct {
-    const Protocol *protocol;
-    SSL_CTX *tls;
-    struct sockaddr_in servers[MAX_SERVERS];
-    size_t server_count, connections, keys, operations;
-    double warm_up_s, seconds;
-    bool is_in_order;
-} options = {.connections = 1, .keys = 1, .operations = SIZE_MAX, .seconds = INFINITY};
-
 // The handshakes, the warm-up, the measurement, or the closing of sessions.
 static struct {
     double deadline_s;
     size_t limit, sent, answered;
     size_t latencies[LATENCY_POWERS][LATENCY_DIGITS];
 } phase;
+
+static struct {
+    Connection *holder, *last_holder;
+    double granted_s, released_s;
+    size_t handovers;
+} lock;
 
 static Connection *connections; // the workers follow the others
 static int poller, prompter;
@@ -126,19 +127,28 @@ static void flush(Connection *connection) {
     }
 }
 
+// ------------------------------------------------------------------ operations
+
+static void begin_work(Connection *producer, const char *key) {
+    producer->busy_workers = options.workers;
+    for (size_t index = 0; index < options.workers; index++) {
+        Connection *worker = &producer->workers[index];
+        worker->unanswered++;
+        if (!is_watcher(&worker->channel)) {
+            options.protocol->request(&worker->channel, key);
+            flush(worker);
+        }
+    }
+}
+
 static void send_pipeline(Connection *connection, double now_s) {
-    Connection *worker = connection->partner;
     connection->sent_s = now_s;
     while (connection->unanswered < load.pipeline && phase.sent < phase.limit) {
         size_t number = (options.is_in_order ? phase.sent : (size_t)lrand48()) % options.keys;
         char key[KEY_BYTES + 1] = "key:000000000000";
         for (char *digit = key + KEY_BYTES - 1; number; number /= 10)
             *digit-- += number % 10;
-        if (worker) {
-            options.protocol->request(&worker->channel, key);
-            worker->unanswered++;
-            flush(worker);
-        }
+        begin_work(connection, key);
         options.protocol->request(&connection->channel, key);
         connection->unanswered++;
         phase.sent++;
@@ -151,6 +161,49 @@ static void record_latency(double seconds, size_t operations) {
     for (; digits >= LATENCY_DIGITS; digits /= 10)
         power++;
     phase.latencies[power][digits] += operations;
+}
+
+static void take_lock(Connection *connection, double now_s) {
+    if (lock.holder)
+        errx(1, "two connections hold the lock");
+    if (lock.last_holder && lock.last_holder != connection) {
+        lock.handovers++;
+        record_latency(now_s - lock.released_s, 1);
+    }
+    lock.holder = lock.last_holder = connection;
+    lock.granted_s = now_s;
+    connection->channel.holds_lock = true;
+}
+
+static void release_lock_if_due(void) {
+    double now_s = read_clock_s(CLOCK_MONOTONIC);
+    if (now_s < lock.granted_s + options.pause_s)
+        return;
+    options.protocol->request(&lock.holder->channel, NULL);
+    lock.holder->unanswered++;
+    flush(lock.holder);
+    lock.holder = NULL;
+    lock.released_s = now_s;
+}
+
+static void finish_operations(Connection *connection, size_t finished) {
+    if (connection->channel.is_worker) {
+        connection = connection->producer;
+        connection->busy_workers--;
+    }
+    if (connection->workers && (connection->unanswered || connection->busy_workers))
+        return;
+    double now_s = read_clock_s(CLOCK_MONOTONIC);
+    if (load.operation != LOCK) {
+        record_latency(now_s - connection->sent_s, finished);
+    } else if (phase.limit && !connection->channel.holds_lock) { // a handshake has no limit
+        take_lock(connection, now_s);
+        return;
+    }
+    connection->channel.holds_lock = false;
+    phase.answered += finished;
+    if (!connection->unanswered && now_s < phase.deadline_s)
+        send_pipeline(connection, now_s);
 }
 
 static void read_replies(Connection *connection) {
@@ -178,15 +231,7 @@ static void read_replies(Connection *connection) {
     if (finished > connection->unanswered)
         errx(1, "a server has sent a reply without a request");
     connection->unanswered -= finished;
-    if (connection->partner && connection->partner->unanswered)
-        return;
-    if (connection->channel.is_worker)
-        connection = connection->partner;
-    double now_s = read_clock_s(CLOCK_MONOTONIC);
-    record_latency(now_s - connection->sent_s, finished);
-    phase.answered += finished;
-    if (!connection->unanswered && now_s < phase.deadline_s)
-        send_pipeline(connection, now_s);
+    finish_operations(connection, finished);
 }
 
 // ------------------------------------------------------------------ phases
@@ -208,19 +253,23 @@ static void finish_phase(void) {
     int timeout_ms = load.sends_waitaof ? PROMPT_AFTER_MS : SILENCE_TIMEOUT_MS, silence_ms = 0;
     while (phase.answered < phase.sent) {
         struct epoll_event events[MAX_EVENTS];
-        int count = epoll_wait(poller, events, MAX_EVENTS, timeout_ms);
+        int count = epoll_wait(poller, events, MAX_EVENTS, lock.holder ? 1 : timeout_ms);
         if (count < 0 && errno != EINTR)
             err(1, "epoll_wait");
-        silence_ms = count == 0 ? silence_ms + timeout_ms : 0;
+        silence_ms = count == 0 && !lock.holder ? silence_ms + timeout_ms : 0;
         if (silence_ms >= SILENCE_TIMEOUT_MS)
             errx(1, "no reply for %d ms", SILENCE_TIMEOUT_MS);
-        if (count == 0)
+        if (count == 0 && load.sends_waitaof)
             prompt_replicas();
-        for (int index = 0; index < count; index++) {
+        // Reading comes first, since the next request of one watcher would delay no other watcher
+        // if they were separate programs.
+        for (int index = 0; index < count; index++)
             if (events[index].events & ~EPOLLOUT)
                 read_replies(events[index].data.ptr);
+        for (int index = 0; index < count; index++)
             flush(events[index].data.ptr);
-        }
+        if (lock.holder)
+            release_lock_if_due();
     }
 }
 
@@ -239,21 +288,36 @@ static void exchange(void (*queue_message)(Channel *)) {
     for (; phase.sent < options.connections; phase.sent++) {
         Connection *connection = &connections[phase.sent];
         send_message(connection, queue_message);
-        if (connection->partner)
-            send_message(connection->partner, queue_message);
+        connection->busy_workers = options.workers;
+        for (size_t index = 0; index < options.workers; index++)
+            send_message(&connection->workers[index], queue_message);
     }
     finish_phase();
+}
+
+static void write_for_watchers(size_t limit) {
+    while (phase.sent < limit && read_clock_s(CLOCK_MONOTONIC) < phase.deadline_s) {
+        usleep(options.pause_s * 1e6);
+        phase.limit = phase.sent + 1;
+        send_pipeline(connections, read_clock_s(CLOCK_MONOTONIC));
+        finish_phase();
+    }
 }
 
 // Returns the number of operations. Those in progress at the deadline are awaited and counted.
 static size_t apply_load(double seconds, size_t limit) {
     memset(&phase, 0, sizeof phase);
     phase.deadline_s = read_clock_s(CLOCK_MONOTONIC) + seconds;
+    if (load.operation == WATCH) {
+        write_for_watchers(limit);
+        return phase.answered;
+    }
+    memset(&lock, 0, sizeof lock);
     phase.limit = limit;
     for (size_t index = 0; index < options.connections; index++)
         send_pipeline(&connections[index], read_clock_s(CLOCK_MONOTONIC));
     finish_phase();
-    return phase.answered;
+    return load.operation == LOCK ? lock.handovers : phase.answered;
 }
 
 // Prints pairs of microseconds and a count, so that the latencies of several runs can be added.
@@ -268,8 +332,9 @@ static void print_latencies(void) {
 }
 
 static void measure(void) {
-    size_t warm_up = options.warm_up_s ? apply_load(options.warm_up_s, SIZE_MAX) : 0;
-    printf("{\"warm_up_operations\": %zu,\n", warm_up);
+    if (options.warm_up_s)
+        apply_load(options.warm_up_s, SIZE_MAX);
+    puts("{");
     fflush(stdout);
     double cpu_before_s = read_clock_s(CLOCK_PROCESS_CPUTIME_ID);
     double began_s = read_clock_s(CLOCK_MONOTONIC);
@@ -280,116 +345,24 @@ static void measure(void) {
     printf("\"began_s\": %f, \"ended_s\": %f, \"latencies_us\": [", began_s, ended_s);
     print_latencies();
     puts("]}");
+    fflush(stdout);
 }
 
 // ------------------------------------------------------------------ the command
 
-static double parse_number(const char *text, double least, double most) {
-    char *end;
-    double number = strtod(text, &end);
-    if (*end || !(least <= number && number <= most))
-        errx(2, "%s is not a number from %.0f to %.0f", text, least, most);
-    return number;
-}
-
-static const Protocol *parse_protocol(const char *name) {
-    const Protocol *protocols[] = {&resp, &etcd, &zookeeper, NULL};
-    for (const Protocol **protocol = protocols; *protocol; protocol++)
-        if (strcmp(name, (*protocol)->name) == 0)
-            return *protocol;
-    errx(2, "there is no protocol %s", name);
-}
-
-static Operation parse_operation(const char *name) {
-    const char *names[OPERATION_COUNT] = {
-        "FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
-        "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE",
-        "update user", "token bucket", "job script", "list queue", "stream queue",
-    };
-    for (Operation operation = 0; operation < OPERATION_COUNT; operation++)
-        if (strcmp(name, names[operation]) == 0)
-            return operation;
-    errx(2, "there is no operation %s", name);
-}
-
-static void add_server(char *address) {
-    if (options.server_count == MAX_SERVERS)
-        errx(2, "more than %d servers", MAX_SERVERS);
-    struct sockaddr_in *server = &options.servers[options.server_count++];
-    char *host = strsep(&address, ":");
-    if (!address || inet_pton(AF_INET, host, &server->sin_addr) != 1)
-        errx(2, "--server takes IP:PORT");
-    server->sin_family = AF_INET;
-    server->sin_port = htons(parse_number(address, 1, UINT16_MAX));
-}
-
-static void add_argument(const char *text) {
-    if (load.argument_count == MAX_ARGUMENTS)
-        errx(2, "more than %d arguments", MAX_ARGUMENTS);
-    load.arguments[load.argument_count++] = text;
-}
-
-static bool has_workers(void) {
-    return load.operation == LIST_QUEUE || load.operation == STREAM_QUEUE;
-}
-
-static void parse_options(int count, char **arguments) {
-    const struct option known[] = {
-        {"protocol", required_argument, NULL, 'p'},
-        {"server", required_argument, NULL, 's'},
-        {"operation", required_argument, NULL, 'o'},
-        {"connections", required_argument, NULL, 'c'},
-        {"pipeline", required_argument, NULL, 'P'},
-        {"keys", required_argument, NULL, 'k'},
-        {"value-bytes", required_argument, NULL, 'v'},
-        {"warm-up", required_argument, NULL, 'w'},
-        {"seconds", required_argument, NULL, 't'},
-        {"operations", required_argument, NULL, 'n'},
-        {"ca", required_argument, NULL, 'a'},
-        {"argument", required_argument, NULL, 'A'},
-        {"in-order", no_argument, NULL, 'i'},
-        {"waitaof", no_argument, NULL, 'W'},
-        {0},
-    };
-    for (int option; (option = getopt_long(count, arguments, "", known, NULL)) != -1;)
-        switch (option) {
-        case 'p': options.protocol = parse_protocol(optarg); break;
-        case 's': add_server(optarg); break;
-        case 'o': load.operation = parse_operation(optarg); break;
-        case 'c': options.connections = parse_number(optarg, 1, MAX_CONNECTIONS); break;
-        case 'P': load.pipeline = parse_number(optarg, 1, MAX_PIPELINE); break;
-        case 'k': options.keys = parse_number(optarg, 1, INT32_MAX); break;
-        case 'v': load.value_bytes = parse_number(optarg, 1, MAX_VALUE_BYTES); break;
-        case 'A': add_argument(optarg); break;
-        case 'i': options.is_in_order = true; break;
-        case 'W': load.sends_waitaof = true; break;
-        case 'w': options.warm_up_s = parse_number(optarg, 0, INT32_MAX); break;
-        case 't': options.seconds = parse_number(optarg, 0, INT32_MAX); break;
-        case 'n': options.operations = parse_number(optarg, 1, INT32_MAX); break;
-        case 'a': options.tls = tls_trust(optarg); break;
-        default: exit(2);
-        }
-    if (!options.protocol || !options.server_count)
-        errx(2, "--protocol and --server are required");
-    if (isinf(options.seconds) && options.operations == SIZE_MAX)
-        errx(2, "--seconds or --operations is required");
-    if (has_workers() && load.pipeline > 1)
-        errx(2, "a queue takes no --pipeline");
-}
-
 static void connect_all(void) {
     if (load.sends_waitaof)
         prompter = open_socket(&options.servers[0]);
-    connections = allocate(2 * options.connections, sizeof *connections);
+    connections = allocate((1 + options.workers) * options.connections, sizeof *connections);
+    Connection *worker = connections + options.connections;
     for (size_t index = 0; index < options.connections; index++) {
-        Connection *connection = &connections[index], *worker = connection + options.connections;
-        const struct sockaddr_in *server = &options.servers[index % options.server_count];
-        connect_to(connection, server);
-        if (has_workers()) {
-            connection->partner = worker;
-            worker->partner = connection;
+        Connection *connection = &connections[index];
+        connect_to(connection, &options.servers[index % options.server_count]);
+        connection->workers = options.workers ? worker : NULL;
+        for (size_t number = 0; number < options.workers; number++, worker++) {
+            worker->producer = connection;
             worker->channel.is_worker = true;
-            connect_to(worker, server);
+            connect_to(worker, &options.servers[(index + number) % options.server_count]);
         }
     }
 }

@@ -10,13 +10,15 @@ enum { MAX_DIGITS = 20, MAX_ID_BYTES = 2 * MAX_DIGITS + 1, SCORE_BYTES = 8 };
 
 // Commands that are sent together, and their replies.
 //
-// A word of a command may end with one of these:
+// A word of a command may contain one of these:
 //   %k  the key       %n  the number in the key      %a  the next --argument
-//   %v  the value     %r  a random number            %i  the id in the last reply
+//   %v  the value     %r  a random number            %i  the last id received, or else %a
 //   %p  the password  %c  the connection's number
 //
 // A line of a reply has to begin with the given text, or to be:
 //   %v  a string of the value's size     %i  an id     %+  a positive integer
+//   %w  `held`, or `waiting` if GRANT follows
+// Behind `~`, the text is that of the next line that is not skipped.
 typedef struct Step {
     const char *const *commands, *const *replies;
     bool is_read;
@@ -28,6 +30,8 @@ typedef struct Step {
 #define LIST(...) (const char *const[]){__VA_ARGS__, NULL}
 #define TEN(...) FIVE(__VA_ARGS__), FIVE(__VA_ARGS__)
 #define FIVE(...) __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__, __VA_ARGS__
+#define STRING "$", ""
+#define FIELD STRING, STRING
 #define FOUR_QUEUED "+OK", "+QUEUED", "+QUEUED", "+QUEUED", "+QUEUED", "*4\r"
 
 static const Step POP = {
@@ -41,6 +45,20 @@ static const Step READ_GROUP = {
                     "*2\r", "$3\r", "job\r", "%v"),
     .next = &ACKNOWLEDGE,
 };
+
+static const Step READ_FEED = {
+    .commands = LIST("XREAD BLOCK 0 STREAMS quorate:feed:watched: %i"),
+    .replies = LIST("*1\r", "*2\r", STRING, "*1\r", "*2\r", "$", "%i", "*12\r", //
+                    FIELD, FIELD, FIELD, FIELD, FIELD, STRING, "%v"),
+};
+
+// The protocol of docs/develop/locks.md. With RESP 3, one connection takes replies and grants.
+#define LOCK_SCRIPT \
+    "EVALSHA %a 4 quorate:lock:load:holders quorate:lock:load:queue quorate:lock:load:leases " \
+    "quorate:locks "
+static const Step SUBSCRIBE = {LIST("HELLO 3", "SUBSCRIBE quorate:grants:%c"), LIST("~>3", "~:1")};
+static const Step GRANT = {.replies = LIST(">3\r", STRING, STRING, STRING)};
+static const Step RELEASE = {LIST(LOCK_SCRIPT "release %c:1"), LIST(":1\r")};
 
 static const Step STEPS[OPERATION_COUNT] = {
     [FILL] = {LIST("SET %k %v"), LIST("+OK")},
@@ -64,6 +82,8 @@ static const Step STEPS[OPERATION_COUNT] = {
     [LIST_QUEUE] = {LIST("LPUSH queue %v"), LIST("%+"), .worker = &POP},
     [STREAM_QUEUE] = {LIST("XADD stream MAXLEN ~ 1000 * job %v"), LIST("$", "%i"),
                       .worker = &READ_GROUP},
+    [WATCH] = {LIST("SET watched:%k %v"), LIST("+OK")},
+    [LOCK] = {LIST(LOCK_SCRIPT "acquire %c:1 600000 1"), LIST("*3\r", "$", "%w", STRING, ":")},
 };
 
 // The reply shows that the server has accepted the connection, which takes long under load.
@@ -75,6 +95,7 @@ typedef struct {
     const Step *step;
     const char *const *expected; // the next line, or NULL between two steps
     bool is_syncing;             // `expected` belongs to WAITAOF
+    bool awaits_grant;
     char id[MAX_ID_BYTES + 1];
 } State;
 
@@ -104,7 +125,14 @@ static void append_length(Buffer *output, const char *type, size_t length) {
     append(output, "\r\n", 2);
 }
 
+static const char *argument_of(const char *command, size_t index) {
+    if (index >= load.argument_count)
+        errx(2, "`%s` needs another --argument", command);
+    return load.arguments[index];
+}
+
 static void append_command(Channel *channel, const char *command, const char *key) {
+    const char *id = ((State *)channel->state)->id;
     Buffer *output = &channel->output;
     size_t words = 1, arguments = 0;
     for (const char *space = command; (space = strchr(space, ' ')); space++)
@@ -120,16 +148,16 @@ static void append_command(Channel *channel, const char *command, const char *ke
         case 'v': rest = (Text){load.value, load.value_bytes}; break;
         case 'r': rest = format_number(lrand48(), digits); break;
         case 'c': rest = format_number(channel->number, digits); break;
-        case 'i': rest = text_of(((State *)channel->state)->id); break;
+        case 'i': rest = text_of(*id ? id : argument_of(command, arguments++)); break;
         case 'p': rest = text_of(load.password); break;
-        case 'a':
-            if (arguments == load.argument_count)
-                errx(2, "`%s` needs another --argument", command);
-            rest = text_of(load.arguments[arguments++]);
+        case 'a': rest = text_of(argument_of(command, arguments++));
         }
-        append_length(output, "$", fixed + rest.size);
+        const char *end = word + fixed + (word[fixed] == '%' ? 2 : 0);
+        size_t end_size = strcspn(end, " ");
+        append_length(output, "$", fixed + rest.size + end_size);
         append(output, word, fixed);
         append(output, rest.data, rest.size);
+        append(output, end, end_size);
         append(output, "\r\n", 2);
     }
 }
@@ -147,15 +175,19 @@ static void send_step(Channel *channel, const Step *step, const char *key) {
 }
 
 static void greet(Channel *channel) {
-    send_step(channel, load.password ? &AUTH : &PING, NULL);
+    send_step(channel, load.operation == LOCK ? &SUBSCRIBE : load.password ? &AUTH : &PING, NULL);
 }
 
 static void request(Channel *channel, const char *key) {
-    const Step *step = &STEPS[load.operation];
+    const Step *step = channel->holds_lock ? &RELEASE : &STEPS[load.operation];
     send_step(channel, channel->is_worker ? step->worker : step, key);
 }
 
 // ------------------------------------------------------------------ replies
+
+static bool begins_with(const char *line, const char *text) {
+    return strncmp(line, text, strlen(text)) == 0;
+}
 
 // Checks a line, and returns the size of its part of the reply.
 static size_t check_line(State *state, const char *line, size_t size) {
@@ -176,8 +208,13 @@ static size_t check_line(State *state, const char *line, size_t size) {
             return size;
         }
         break;
+    case 'w':
+        state->awaits_grant = begins_with(line, "waiting\r");
+        if (state->awaits_grant || begins_with(line, "held\r"))
+            return size;
+        break;
     default:
-        if (strncmp(line, expected, strlen(expected)) == 0)
+        if (*expected == '~' ? *line != '-' : begins_with(line, expected))
             return size;
     }
     errx(1, "unexpected reply: %.*s", (int)size - 1, line);
@@ -193,17 +230,24 @@ static size_t receive(Channel *channel) {
         size_t size = check_line(state, (char *)input->data, end + 1 - input->data);
         if (input->size < size)
             break;
+        bool is_skipped =
+            **state->expected == '~' && !begins_with((char *)input->data, *state->expected + 1);
         consume(input, size);
-        if (*++state->expected)
+        if (is_skipped || *++state->expected)
             continue;
         state->is_syncing = !state->is_syncing && needs_waitaof(state->step);
         state->expected = state->is_syncing ? WAITAOF.replies : NULL;
         if (state->is_syncing)
             continue;
-        if (state->step->next)
+        if (state->awaits_grant)
+            state->step = &GRANT;
+        else if (state->step->next)
             send_step(channel, state->step->next, NULL);
         else
             finished++;
+        state->awaits_grant = false;
+        if (is_watcher(channel))
+            send_step(channel, &READ_FEED, NULL);
     }
     return finished;
 }

@@ -35,7 +35,8 @@ class Load(NamedTuple):
     Attributes:
         operation: `SET`, `GET` or `FILL`; for RESP also `SET EX` and `INCR`; except for ZooKeeper
             also `MULTI`, a transaction of four commands. See `fill` for those that need keys.
-            `load/resp.c` has the commands of these and all others.
+            `load/resp.c` has the commands of these and all others. `coordination_loads` prepares
+            `watch` and `lock`.
         connections: the number of connections.
         pipeline: how many requests each connection sends at once.
         is_spread: whether the connections are spread over all nodes, not only to the leader.
@@ -44,6 +45,8 @@ class Load(NamedTuple):
         is_in_order: whether the keys are used in order, not at random.
         arguments: what the operation's commands need besides keys and values.
         setup: the commands that have to run once before the first operation.
+        watchers: for `watch`, how many connections receive each write.
+        pause_s: the time before each write of `watch`, or for which a `lock` is held.
     """
 
     operation: str
@@ -55,6 +58,8 @@ class Load(NamedTuple):
     is_in_order: bool = False
     arguments: tuple[str, ...] = ()
     setup: tuple[tuple[str, ...], ...] = ()
+    watchers: int = 0
+    pause_s: float = 0
 
 
 class Sample(NamedTuple):
@@ -129,18 +134,26 @@ def run_load(
         command.append(f"--ca={system.ca}")
     if system.access.password is not None:
         environment[b"LOAD_PASSWORD"] = system.access.password
-    cpu_before_s = system.cpu_s
-    ended = subprocess.run(command, capture_output=True, check=False, text=True, env=environment)
-    if ended.returncode != 0:
-        raise LoadError(f"{system.name}, {load}: {ended.stderr.strip()}")
-    cpu_s = system.cpu_s - cpu_before_s
-    result = json.loads(ended.stdout)
-    counted = result["operations"]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True, env=environment) as process:
+        try:
+            # The servers' work for new connections and for the warm-up does not count.
+            output = process.stdout.readline()
+            cpu_before_s = system.cpu_s
+            output += process.stdout.readline()
+            cpu_s = system.cpu_s - cpu_before_s
+            errors = process.stderr.read()
+        except BaseException:
+            process.kill()
+            raise
+    if process.returncode != 0:
+        raise LoadError(f"{system.name}, {load}: {errors.strip()}")
+    result = json.loads(output)
     return Sample(
-        operations=counted,
+        operations=result["operations"],
         seconds=result["ended_s"] - result["began_s"],
         latencies_us=dict(result["latencies_us"]),
-        server_cpu_s=cpu_s * counted / (counted + result["warm_up_operations"]),
+        server_cpu_s=cpu_s,
         client_cpu_s=result["cpu_s"],
     )
 
@@ -162,6 +175,8 @@ def generator_command(protocol: Protocol, servers: Sequence[str], load: Load) ->
         f"--pipeline={load.pipeline}",
         f"--keys={load.keys}",
         f"--value-bytes={load.value_bytes}",
+        f"--watchers={load.watchers}",
+        f"--pause={load.pause_s}",
         *(["--in-order"] if load.is_in_order else []),
         *(f"--argument={argument}" for argument in load.arguments),
     ]
