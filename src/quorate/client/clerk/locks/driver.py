@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from quorate.client.clerk.async_driver import AsyncDriver
+from quorate.client.clerk.locks.clock import lease_time_us
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
 from quorate.client.connection.access import Access
@@ -32,7 +33,6 @@ from quorate.client.core.coordination.keeper import (
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.server_list import joined
 from quorate.client.core.settings import ClerkSettings
-from quorate.runtime.clock import monotonic_us
 
 MAX_REPLY_TIMEOUT_US = 2_000_000
 """A silent node is left sooner than by other calls, while there is time to renew at another."""
@@ -70,12 +70,12 @@ class KeeperDriver:
         """Begins to wait. `listener` gets the contender's events, and must not block."""
         self._calls.running_loop()
         self._listeners[contender] = listener
-        self._keeper.acquire(contender, monotonic_us(), timeout_us)
+        self._keeper.acquire(contender, lease_time_us(), timeout_us)
         self._turn()
 
     def release(self, contender: Contender) -> None:
         self._calls.running_loop()
-        self._keeper.release(contender, monotonic_us())
+        self._keeper.release(contender, lease_time_us())
         self._turn()
         if contender.report_at is None:
             self._listeners.pop(contender, None)
@@ -83,7 +83,7 @@ class KeeperDriver:
     async def close(self) -> None:
         """Leaves all locks and queues, as far as the cluster answers, and disconnects."""
         self._calls.running_loop()
-        self._keeper.close(monotonic_us())
+        self._keeper.close(lease_time_us())
         self._turn()
         try:
             with contextlib.suppress(TimeoutError):
@@ -135,21 +135,21 @@ class KeeperDriver:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = deadline
-        delay_s = (deadline - monotonic_us()) / 1_000_000
+        delay_s = (deadline - lease_time_us()) / 1_000_000
         self._timer = asyncio.get_running_loop().call_later(delay_s, self._wake)
 
     def _wake(self) -> None:
         self._timer = None
-        self._keeper.wake(monotonic_us())
+        self._keeper.wake(lease_time_us())
         self._turn()
 
     async def _execute(self, call: LockCall) -> None:
-        seconds = seconds_until(call.deadline, monotonic_us())
+        seconds = seconds_until(call.deadline, lease_time_us())
         try:
             result = await self._calls.execute(call.operation, seconds)
         except ClerkError as error:
             result = error
-        self._keeper.answered(call, result, monotonic_us())
+        self._keeper.answered(call, result, lease_time_us())
         self._has_answer.set()
         self._turn()
 
@@ -162,17 +162,17 @@ class KeeperDriver:
         try:
             subscriber = await waiting.subscribe([command], None)
             async with AsyncSubscription(subscriber) as subscription:
-                self._keeper.subscribed(monotonic_us())
+                self._keeper.subscribed(lease_time_us())
                 self._turn()
                 async for item in subscription:
                     if isinstance(item, ChannelMessage):
-                        self._keeper.notified(item.data, monotonic_us())
+                        self._keeper.notified(item.data, lease_time_us())
                     else:
-                        self._keeper.subscribed(monotonic_us())
+                        self._keeper.subscribed(lease_time_us())
                     self._turn()
         except ClerkError as error:
             self._listening = None
-            self._keeper.subscription_failed(error, monotonic_us())
+            self._keeper.subscription_failed(error, lease_time_us())
             self._turn()
 
 

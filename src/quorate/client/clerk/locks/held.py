@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
+from quorate.client.clerk.locks.clock import lease_time_us
 from quorate.client.core.clerk.deadlines import deadline_after
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.coordination.contender import Contender, LockTerms
@@ -21,7 +22,6 @@ from quorate.client.core.coordination.keeper import (
 from quorate.client.core.coordination.scripts import requirement
 from quorate.client.core.errors import ClerkError, LockLostError
 from quorate.client.drivers.notices import log
-from quorate.runtime.clock import monotonic_us
 
 
 class BaseHeldLock:
@@ -54,7 +54,7 @@ class BaseHeldLock:
         """For how many seconds the lock is surely held without another renewal; else 0.0."""
         if self._has_stopped_holding or os.getpid() != self._process:
             return 0.0
-        now = monotonic_us()
+        now = lease_time_us()
         if self._contender.is_held(now):
             return (self._contender.expires_at - now) / 1_000_000
         # The keeper may not have run yet, as after a pause. The answer must not change back.

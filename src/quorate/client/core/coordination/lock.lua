@@ -101,7 +101,8 @@ local function sweep()
 end
 
 local first_end = first_lease_end()
-if first_end and first_end <= now then
+local has_lapsed = first_end and first_end <= now
+if has_lapsed then
   remove_lapsed()
   first_end = first_lease_end()
 end
@@ -125,8 +126,9 @@ if not places then
   places, longest_ttl = limit, ttl
 end
 
--- Lapsed holders have left places free.
-local free = places + OTHER_FIELDS - call('HLEN', holders)
+-- Fills the places of lapsed holders. A holder's ordinary renewal has none to count.
+local free = 0
+if has_lapsed or not token then free = places + OTHER_FIELDS - call('HLEN', holders) end
 while free > 0 and first_end do
   local granted = grant_next()
   if not granted then break end
