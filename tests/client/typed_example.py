@@ -33,6 +33,9 @@ def blocking(clerk: Clerk, scores: dict[str, int]) -> None:
     assert_type(clerk.places("k").near_member("a", radius_m=5), list[Nearby])
     jobs.push_back(1)  # type: ignore[arg-type]
     jobs.slice(end=1)  # type: ignore[call-arg]
+    with clerk.lock("k") as held:
+        assert_type(held.token, int)
+        clerk.transaction(lambda t: t.require(held))
 
 
 async def concurrent(clerk: AsyncClerk) -> None:
@@ -46,6 +49,8 @@ async def concurrent(clerk: AsyncClerk) -> None:
     assert_type(await clerk.stream("k").read_group("g", "c", wait=1), list[StreamItem])
     async for message in await clerk.subscribe("news"):
         assert_type(message, ChannelMessage | MessageGap)
+    async with clerk.election("k").lead("a") as held:
+        held.release()  # type: ignore[unused-coroutine]
 
 
 def change(t: Transaction) -> None:
