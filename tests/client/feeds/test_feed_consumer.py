@@ -1,7 +1,7 @@
 """The results of a consumer have each change once, however many processes run it."""
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from tests.client.feeds.machine_driver import PREFIX, MachineDriver
 from tests.kv.examples import few_examples
@@ -35,6 +35,7 @@ def results(driver, consumer):
 
 @few_examples
 @given(st.lists(st.sampled_from([0, 0, 1, 1, "write", "write", "restart", "flush"]), min_size=15))
+@example([0, "write", "flush"])
 def test_two_processes_through_restarts_and_flushes(events):
     driver, consumers, expected = MachineDriver(), [new_consumer(), new_consumer()], ""
     for number, event in enumerate(events):

@@ -133,8 +133,8 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
 
     async def close(self) -> None:
         """Releases all locks and disconnects. Calls in progress end as if they had timed out."""
+        await self._waiting.close()  # first: a consumer learns from it why its transaction fails
         await self._driver.close()
-        await self._waiting.close()
         await self._keeper.close()
 
     async def __aenter__(self) -> Self:

@@ -106,12 +106,13 @@ class Consumer:
         if self._reader is None:
             self._reader = yield from self._open()
         reader = self._reader
-        self._changes += yield from reader.read(wait_s)
-        unsaved = reader.position.counter - (self._saved.counter if self._saved else 0)
+        self._changes += yield from reader.read(wait_s if self._saved else 0)
+        done = position_before(self._changes[0].position) if self._changes else reader.position
         limit = min(MAX_UNSAVED_ENTRIES, reader.feed.max_length // 4)
-        if not self._changes and unsaved > limit:
-            if (yield operations.compare_and_set(self.key, self.stored, str(reader.position))):
-                self._note_saved(reader.position)
+        # The first position is saved at once: only a key that exists can show a flush by its loss.
+        if not self._saved or (not self._changes and done.counter - self._saved.counter > limit):
+            if (yield operations.compare_and_set(self.key, self.stored, str(done))):
+                self._note_saved(done)
             else:
                 self._follow((yield operations.get_or_none(self.key)))
 

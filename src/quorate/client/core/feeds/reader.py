@@ -58,6 +58,8 @@ class FeedReader:
         after = self._fetched
         page, is_full = yield from self._fetch(after, 0 if self._held else min(wait_s, MAX_WAIT_S))
         if page:
+            if self._begins_anywhere and page[0].change.position.epoch == after.epoch:
+                self.position = after = position_before(page[0].change.position)
             self._check_sequence(after, page)
         else:
             yield from self.present_position()
@@ -98,9 +100,6 @@ class FeedReader:
                 return page, len(page) == count
 
     def _check_sequence(self, after: Position, page: list[FeedEntry]) -> None:
-        first = page[0].change.position
-        if self._begins_anywhere and first.epoch == after.epoch:
-            after = position_before(first)
         for entry in page:
             found = entry.change.position
             if position_before(found) != after:
