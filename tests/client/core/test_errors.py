@@ -2,6 +2,7 @@ import pytest
 
 from quorate.client.core.errors import (
     ClerkError,
+    LockLostError,
     Meaning,
     NotExecutedError,
     OutcomeUnknownError,
@@ -34,8 +35,13 @@ def test_errors_are_of_two_kinds():
             yield subclass
             yield from subclasses(subclass)
 
-    for error in subclasses(ClerkError):
+    for error in set(subclasses(ClerkError)) - {LockLostError}:
         assert issubclass(error, NotExecutedError) != issubclass(error, OutcomeUnknownError)
+
+
+def test_lost_lock_is_of_neither_kind():
+    """It may end a block that has done its work, so it must not invite a retry."""
+    assert not issubclass(LockLostError, NotExecutedError | OutcomeUnknownError)
 
 
 def test_error_says_that_level_is_too_low():
