@@ -14,6 +14,7 @@ import pytest
 from tests.faults import (
     client_plants,
     collection_plants,
+    coordination_plants,
     founding_plants,
     level_plants,
     membership_plants,
@@ -107,6 +108,10 @@ def simulate_scripts(seed):
 
 def simulate_queues(seed):
     World(RunOptions(seed=seed, seconds=4, tempo=3, queues=True)).run()
+
+
+def simulate_coordination(seed):
+    World(RunOptions(seed=seed, seconds=3, tempo=3, coordination=True)).run()
 
 
 def simulate_redis(seed):
@@ -289,6 +294,17 @@ QUEUES = {
     queue_plants.reads_are_not_tracked: "a cache is stale",
 }
 
+COORDINATION = {
+    coordination_plants.token_is_only_the_date: "one token",
+    coordination_plants.lease_ends_early: "a lease has ended early",
+    coordination_plants.lease_counts_from_the_reply: "a lease has ended early",
+    coordination_plants.last_waiter_is_served_first: "was overtaken by",
+    coordination_plants.commit_ignores_a_lost_lock: "with a lost lock",
+    coordination_plants.feed_lacks_expiries: r"the feed has a gap|at position \d+, not",
+    coordination_plants.reader_skips_trimmed_changes: r"reader-\d has a gap",
+    coordination_plants.consumer_ignores_a_moved_position: "the consumer has handled",
+}
+
 UPGRADE = {
     level_plants.keys_expire_by_own_clock: STATE,
     level_plants.keys_are_ordered_by_hash: f"{STATE}|before its time",
@@ -430,6 +446,7 @@ def _bugs():
         ("collections", simulate_collections, COLLECTIONS),
         ("scripts", simulate_scripts, SCRIPTS),
         ("queues", simulate_queues, QUEUES),
+        ("coordination", simulate_coordination, COORDINATION),
         ("redis", simulate_redis, REDIS),
         ("slices", simulate_slices, SLICES),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),

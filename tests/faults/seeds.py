@@ -75,4 +75,12 @@ SEEDS = {
     "swarm/failed_sync_repeated": 60,
     "queues/message_delivered_again_after_a_replay": 4,
     "TestSnapshotUnreliableRecover3B/clerk/snapshot_lacks_sessions": 3,
+    "coordination/token_is_only_the_date": 11,
+    "coordination/lease_ends_early": 11,
+    "coordination/lease_counts_from_the_reply": 11,
+    "coordination/last_waiter_is_served_first": 11,
+    "coordination/commit_ignores_a_lost_lock": 14,
+    "coordination/feed_lacks_expiries": 11,
+    "coordination/reader_skips_trimmed_changes": 11,
+    "coordination/consumer_ignores_a_moved_position": 11,
 }

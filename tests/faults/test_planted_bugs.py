@@ -48,6 +48,9 @@ LONG = {
     "collections/pop_leaves_an_element",
     "scripts/script_is_not_undone",
     "queues/message_delivered_again_after_a_replay",
+    "coordination/token_is_only_the_date",
+    "coordination/lease_ends_early",
+    "coordination/feed_lacks_expiries",
     "upgrade/times_to_live_start_anew_at_elections",
     "upgrade/time_stands_still_in_elections",
 }

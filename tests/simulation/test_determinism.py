@@ -36,6 +36,7 @@ def run_with_hash_seed(hash_seed, *arguments):
         ["upgrade"],
         ["users", "collections", "scripts", "redis_clients"],
         pytest.param(["queues"], marks=pytest.mark.soak),
+        pytest.param(["coordination"], marks=pytest.mark.soak),
     ],
 )
 def test_seed_determines_the_run(options):

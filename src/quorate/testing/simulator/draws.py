@@ -16,7 +16,9 @@ _BAD = (300, 700, 1000, 1500)
 CLOCK_RATES = (_EXACT, _GOOD, _BAD, _BAD)
 """Sets of clock rates in permille. Each run draws a set, and each server a rate from that set."""
 RATES_FOR_EXPIRY = (999, 1000, 1001)
-"""The clock rates of runs in which keys have to expire on time."""
+"""The clock rates of runs in which keys and leases have to expire on time."""
+_COORDINATION_SESSIONS = 8
+"""One for each Clerk of `--coordination` that writes."""
 
 
 def draw_network_faults(rng: random.Random) -> NetworkFaults:
@@ -37,6 +39,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
     sending_factor = random.Random(f"sending factor of {options.seed}").choice((1, 1, 3, 8))
     # Few sessions that are protected for long could keep a Clerk waiting beyond `HEALING_US`.
     client_sessions, protected_ms = rng.choice(((2, 200), (10_000, 60_000)))
+    client_sessions += _COORDINATION_SESSIONS * options.coordination
     max_raft_state = rng.choice((NEVER, NEVER, 1, 500, 2_000, 5_000, 30_000))
     raft = Settings(
         election_timeout_us=factor * rng.choice((60_000, 100_000, 250_000)),

@@ -11,6 +11,9 @@ from functools import wraps
 from typing import Any, NamedTuple
 
 from quorate.client.core.clerk.writes import Writes
+from quorate.client.core.coordination.keeper import LeaseKeeper
+from quorate.client.core.feeds.consumer import Consumer
+from quorate.client.core.feeds.values import ValueReader
 from quorate.client.core.pipelines.sender import Sender
 from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
@@ -293,6 +296,10 @@ RARE_EVENTS = (
     RareEvent("a key is evicted", Victims, "_remove"),
     RareEvent("the data shrinks without a write", Evictor, "shrink"),
     RareEvent("reads are marked for eviction", Evictor, "mark_reads"),
+    # Locks and change feeds
+    RareEvent("a waiter is notified of its grant", LeaseKeeper, "notified"),
+    RareEvent("a copy reads strings that its feed has left out", ValueReader, "_fill_in_values"),
+    RareEvent("a consumer finds that its position was moved", Consumer, "_follow"),
     # Disks
     RareEvent(
         "a torn tail is cut off", wal, "_make_durable", lambda _disk, log: log.torn_at is not None

@@ -6,6 +6,8 @@ import msgspec
 
 _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
 """The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
+_GOOD_CLOCKS = 0.75
+"""The share of runs with locks in which leases must hold. In the others only tokens protect."""
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -21,6 +23,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
         scripts: clients run Lua scripts and functions, some of which reach a limit.
         queues: clients block, subscribe, consume streams and cache; keys may be evicted.
+        coordination: clients contend for locks, observe elections and follow a change feed.
         redis_clients: two connections of `quorate.Redis` send pipelines and transactions.
         slices: commands pause at drawn places, and servers execute them at different speeds.
         foundings: how many foundings of other clusters follow the run (`foundings`).
@@ -38,6 +41,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     collections: bool = False
     scripts: bool = False
     queues: bool = False
+    coordination: bool = False
     redis_clients: bool = False
     slices: bool = False
     foundings: int = 0
@@ -66,6 +70,16 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         return not (self.upgrade or self.users)
 
     @property
+    def has_good_clocks(self) -> bool:
+        """Whether the nodes' monotonic clocks hardly drift, and never jump or stand still.
+
+        Only then do keys and leases expire on time.
+        """
+        if self.upgrade or not self.coordination:
+            return self.upgrade
+        return random.Random(f"clocks of {self.seed}").random() < _GOOD_CLOCKS
+
+    @property
     def outage_us(self) -> int:
         """How long no server can lead, once in the run. This time is added to `seconds`."""
         if not self.upgrade:
@@ -82,6 +96,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--collections"] * self.collections
         words += ["--scripts"] * self.scripts
         words += ["--queues"] * self.queues
+        words += ["--coordination"] * self.coordination
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words += [f"--foundings {self.foundings}"] * (self.foundings > 0)
@@ -106,6 +121,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
     collections: bool = False,
     scripts: bool = False,
     queues: bool = False,
+    coordination: bool = False,
     redis_clients: bool = False,
     slices: bool | None = None,
     foundings: int = 0,
@@ -124,6 +140,7 @@ def draw_options(  # noqa: PLR0913 - one for each option
         collections=collections,
         scripts=scripts,
         queues=queues,
+        coordination=coordination,
         redis_clients=redis_clients,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
         foundings=foundings,

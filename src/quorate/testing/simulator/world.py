@@ -145,9 +145,8 @@ class World:
         self._wait_until_healthy(self._describe_problem)
         if self._operator is not None:
             self._check_quiet()
-        if self._mix.queues is not None:
-            for describe in self._mix.queues.wind_down(self._members()):
-                self._wait_until_healthy(partial(self._describe_problem_or, describe))
+        for describe in self._mix.wind_down(self._members()):
+            self._wait_until_healthy(partial(self._describe_problem_or, describe))
         self._check_final_state()
         return self._report()
 
@@ -162,12 +161,14 @@ class World:
         network_rng, faults = self._fork(), draw_network_faults(rng)
         settings = draw_server_settings(rng, options)
         size, rates = rng.choice(_SIZES), rng.choice(CLOCK_RATES)
+        if options.has_good_clocks:
+            rates = RATES_FOR_EXPIRY
 
         def draw_hardware(node: NodeId) -> Hardware:
             slices_rng = random.Random(f"slices of {node} in {options.seed}")
             return Hardware(
                 clock_start_us=rng.randrange(1_000 * SECOND_US),
-                clock_rate_permille=rng.choice(RATES_FOR_EXPIRY if options.upgrade else rates),
+                clock_rate_permille=rng.choice(rates),
                 rng=self._fork(),
                 slices=DrawnSlices(slices_rng) if options.slices else None,
             )

@@ -44,6 +44,7 @@ _MAX_SHRUNK = 3
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
+@click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,
@@ -91,6 +92,7 @@ def swarm(  # noqa: PLR0913 - one for each option
     collections: bool,
     scripts: bool,
     queues: bool,
+    coordination: bool,
     redis_clients: bool,
     slices: bool | None,
     foundings: int,
@@ -115,6 +117,7 @@ def swarm(  # noqa: PLR0913 - one for each option
             collections=collections,
             scripts=scripts,
             queues=queues,
+            coordination=coordination,
             redis_clients=redis_clients,
             slices=slices,
             foundings=foundings,

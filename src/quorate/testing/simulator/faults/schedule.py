@@ -123,7 +123,7 @@ class Faults:
         self._disabled: set[NodeId] = set()
         share = rng.choice((0.2, 0.5, 1.0))
         self._selected: list[Kind] = [kind for kind in _USUAL if rng.random() < share] or [*_USUAL]
-        if options.upgrade:  # keys are to expire in time
+        if options.has_good_clocks:
             others = [kind for kind in self._selected if kind not in _OF_CLOCKS]
             self._selected = others or [FaultKinds.kill]
         if rng.random() < 0.5:

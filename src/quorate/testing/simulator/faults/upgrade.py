@@ -16,8 +16,7 @@ from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.wire.announcement import PREVIEW_LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits

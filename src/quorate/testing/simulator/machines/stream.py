@@ -34,6 +34,10 @@ class StreamClient(Protocol):
         """Called when the connection was refused, or has ended."""
 
 
+Dial = Callable[[str, StreamClient], "ClientStream"]
+"""Connects a client to the server at an address."""
+
+
 class ClientStream:
     """One connection. Data arrives in order, each piece after a latency of its own.
 

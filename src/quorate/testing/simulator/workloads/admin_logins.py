@@ -9,8 +9,7 @@ from quorate.protocol.levels import Since
 from quorate.storage import users_file
 from quorate.testing.simulator.checks.user_history import ADMIN_PASSWORD
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial, StreamClient
 from quorate.wire.resp_client import encode_command
 
 

@@ -7,24 +7,20 @@ values, whose outcomes are not recorded.
 
 import random
 from collections import deque
-from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.core import ClerkCore
-from quorate.client.core.clerk.ready import Connect
 from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import ClientStream, StreamClient
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.testing.simulator.settings import ClientSettings
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command, encode_commands
+from quorate.testing.simulator.workloads.clerk_driver import ClerkDriver
+from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
-
-Dial = Callable[[str, StreamClient], ClientStream]
-"""Connects a client to the server at an address."""
 
 LARGEST_VALUE_BYTES = 40_000
 """The longest value in a simulated run."""
@@ -72,21 +68,18 @@ class ClerkClient:
         concurrency: int,
     ) -> None:
         self._writer = Writer(name, is_ordered=concurrency == 1, settles=True)
-        self._dial = dial
         self._scheduler = scheduler
         self._history = history
         self._rng = rng
         self._settings = settings
         self._concurrency = concurrency
-        self._core = ClerkCore(servers, rng, settings.clerk)
-        self._links: dict[int, _ClerkLink] = {}
-        self._pending: dict[int, RecordedAppend | RecordedRead] = {}
+        core = ClerkCore(servers, rng, settings.clerk)
+        self._driver = ClerkDriver(core, dial=dial, timers=scheduler)
         self._stopped = False
-        self._timer = 0
 
     @property
     def is_idle(self) -> bool:
-        return not self._pending
+        return self._driver.is_idle
 
     def start(self) -> None:
         for _ in range(self._concurrency):
@@ -96,8 +89,7 @@ class ClerkClient:
         self._stopped = True
 
     def break_connection(self) -> None:
-        for link in self._links.values():
-            link.stream.close()
+        self._driver.break_connections()
 
     def _call(self) -> None:
         if self._stopped:
@@ -108,17 +100,16 @@ class ClerkClient:
         if self._rng.random() < self._settings.deadlines:
             deadline = now + self._rng.randrange(2_000_000)
         if self._rng.random() < self._settings.reads:
-            ticket = self._core.call(operations.get(key), now, deadline)
-            self._pending[ticket] = self._history.begin_read(self._writer, key, now)
+            read = self._history.begin_read(self._writer, key, now)
+            self._driver.call(operations.get(key), deadline, partial(self._ended, read))
         else:
             append = self._history.begin_append(self._writer, key, now)
-            ticket = self._core.call(operations.append(key, append.element), now, deadline)
-            self._pending[ticket] = append
-        self._drain()
+            operation = operations.append(key, append.element)
+            self._driver.call(operation, deadline, partial(self._ended, append))
 
-    def _ended(self, ticket: int, result: object) -> None:
+    def _ended(self, recorded: RecordedAppend | RecordedRead, result: object) -> None:
         now = self._scheduler.now
-        match self._pending.pop(ticket), result:
+        match recorded, result:
             case RecordedAppend() as append, NotExecutedError():
                 self._history.not_executed(append, now)
             case RecordedAppend() as append, OutcomeUnknownError():
@@ -132,84 +123,6 @@ class ClerkClient:
             case call, unexpected:
                 raise AssertionError(f"{call} ended with {unexpected!r}")
         self._scheduler.after(self._rng.randrange(1, self._settings.pause_us), self._call)
-
-    def _drain(self) -> None:
-        ready = self._core.take_ready()
-        for number in ready.disconnect:
-            self._links.pop(number).close()
-        for connect in ready.connect:
-            self._links[connect.number] = _ClerkLink(self, connect, self._dial)
-        for number, requests in ready.requests.items():
-            self._links[number].stream.send_to_server(encode_commands(requests))
-        for outcome in ready.outcomes:
-            self._ended(outcome.ticket, outcome.result)
-        self._set_timer()
-
-    def _set_timer(self) -> None:
-        due = self._core.deadline()
-        if due is None or (self._timer and self._timer <= due):
-            return
-        self._timer = due
-        self._scheduler.at(due, partial(self._wake, due))
-
-    def _wake(self, due: int) -> None:
-        if self._timer == due:
-            self._timer = 0
-            for number, link in self._links.items():
-                if link.take_progress():
-                    self._core.progressed(number, self._scheduler.now)
-            self._core.wake(self._scheduler.now)
-            self._drain()
-
-    # ------------------------------------------------------------------ called by its links
-
-    def link_connected(self, number: int) -> None:
-        self._core.connected(number, self._scheduler.now)
-        self._drain()
-
-    def link_received(self, number: int, replies: list[ReceivedReply]) -> None:
-        self._links[number].take_progress()  # it is reported here, not when the timer is due
-        self._core.progressed(number, self._scheduler.now)
-        for reply in replies:
-            self._core.received(number, reply, self._scheduler.now)
-        self._drain()
-
-    def link_lost(self, number: int) -> None:
-        self._core.connection_lost(number, self._scheduler.now)
-        self._drain()
-
-
-class _ClerkLink:
-    """One connection of a Clerk."""
-
-    def __init__(self, client: ClerkClient, connect: Connect, dial: Dial) -> None:
-        self._number = connect.number
-        self._client: ClerkClient | None = client
-        self._arrived_bytes = 0
-        self._replies = ReplyParser()
-        self.stream = dial(connect.server, self)
-
-    def take_progress(self) -> bool:
-        """Returns whether more of the requests has reached the server since the last call."""
-        before, self._arrived_bytes = self._arrived_bytes, self.stream.arrived_bytes
-        return self._arrived_bytes > before
-
-    def close(self) -> None:
-        """Closes the connection, and reports no further events to the Clerk."""
-        self._client = None
-        self.stream.close()
-
-    def connected(self) -> None:
-        if self._client is not None:
-            self._client.link_connected(self._number)
-
-    def data_received(self, data: bytes) -> None:
-        if self._client is not None:
-            self._client.link_received(self._number, self._replies.receive(data))
-
-    def connection_lost(self) -> None:
-        if self._client is not None:
-            self._client.link_lost(self._number)
 
 
 class PlainClient:

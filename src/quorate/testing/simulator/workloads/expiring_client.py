@@ -6,8 +6,7 @@ from collections.abc import Callable, Sequence
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.unix_time import TimeSample, UnixTimeCheck
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 

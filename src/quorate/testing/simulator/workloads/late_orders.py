@@ -15,7 +15,7 @@ from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.testing.simulator.errors import InvariantError
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import Dial
 from quorate.testing.simulator.workloads.late_requests import Command, deliver_late, draw_delay_us
 from quorate.wire.resp_client import ReceivedReply
 

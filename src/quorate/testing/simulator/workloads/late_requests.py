@@ -3,8 +3,8 @@
 import random
 from collections.abc import Callable
 
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.client_process import Timers
+from quorate.testing.simulator.machines.stream import Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 _DELAYS_US = (50_000, 1_000_000, 5_000_000)
@@ -26,7 +26,7 @@ def deliver_late(
     on_end: OnEnd,
     *,
     dial: Dial,
-    scheduler: Scheduler,
+    scheduler: Timers,
     delay_us: int,
 ) -> None:
     """Sends commands to a server after a delay, once."""
@@ -39,7 +39,7 @@ def deliver_late(
 
 class _Delivery:
     def __init__(
-        self, commands: list[Command], address: str, on_end: OnEnd, dial: Dial, scheduler: Scheduler
+        self, commands: list[Command], address: str, on_end: OnEnd, dial: Dial, scheduler: Timers
     ) -> None:
         self._commands = commands
         self._on_end = on_end

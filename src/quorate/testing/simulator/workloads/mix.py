@@ -3,7 +3,7 @@
 import random
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from quorate.client.core.pipelines.known_cluster import KnownCluster
@@ -23,6 +23,8 @@ from quorate.testing.simulator.draws import (
     draw_client_settings,
 )
 from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.stream import Dial
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.settings import ClientSettings
 from quorate.testing.simulator.workloads.admin_logins import AdminLogins
@@ -31,11 +33,12 @@ from quorate.testing.simulator.workloads.clients import (
     LARGEST_VALUE_BYTES,
     ClerkClient,
     Client,
-    Dial,
     LargeValuesClient,
     PlainClient,
 )
 from quorate.testing.simulator.workloads.collection_scripts import CollectionScripts
+from quorate.testing.simulator.workloads.coordination.mix import CoordinationMix
+from quorate.testing.simulator.workloads.coordination.surroundings import CoordinationRun
 from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringClient
 from quorate.testing.simulator.workloads.lua_clients import MEMORY_IN_KEYS, LuaClients
 from quorate.testing.simulator.workloads.queues.calls import QueueRun
@@ -100,6 +103,7 @@ class ClientMix:
         self._lua = self._build_lua()
         self._redis = self._build_redis_clients()
         self.queues = self._build_queues()
+        self._coordination = self._build_coordination()
         self._expiring: ExpiringClient | None = None
         self._transacting: list[TransactionClient] = []
 
@@ -217,6 +221,13 @@ class ClientMix:
         self.clients.update(queues.clients)
         return queues
 
+    def _build_coordination(self) -> CoordinationMix | None:
+        if not self._options.coordination:
+            return None
+        coordination = CoordinationMix(CoordinationRun(self._cluster, self.dial, self._options))
+        self.clients.update(coordination.clients)
+        return coordination
+
     def _add_scripts(
         self, scripts: dict[str, Callable[[str], Script]], dial: Dial, rng: random.Random
     ) -> None:
@@ -267,6 +278,12 @@ class ClientMix:
 
     # ------------------------------------------------------------------ the end
 
+    def wind_down(self, members: list[SimulatedServer]) -> Iterator[Callable[[], str]]:
+        """Ends the clients that outlast the faults; yields functions that say what is missing."""
+        for mix in (self._coordination, self.queues):
+            if mix is not None:
+                yield from mix.wind_down(members)
+
     @property
     def memory_in_keys(self) -> int:
         """How much a node may hold for the data of these clients, counted in keys."""
@@ -281,6 +298,8 @@ class ClientMix:
             keys += MEMORY_IN_KEYS
         if self.queues is not None:
             keys += self.queues.memory_in_keys
+        if self._coordination is not None:
+            keys += self._coordination.memory_in_keys
         return keys
 
     def check_scripts(self, node: Node) -> None:
@@ -294,6 +313,8 @@ class ClientMix:
             self._lua.check(node.state.query)
         if self.queues is not None:
             self.queues.check(node)
+        if self._coordination is not None:
+            self._coordination.check(node)
 
     def check_histories(self, node: Node) -> None:
         """Checks transactions, appends and reads against each other and a node's final state."""
@@ -325,6 +346,9 @@ class ClientMix:
             happened.update({f"scripts: {name}": n for name, n in self._lua.counts.items()})
         if self.queues is not None:
             happened.update({f"queues: {name}": n for name, n in self.queues.counts.items()})
+        if self._coordination is not None:
+            counts = self._coordination.counts
+            happened.update({f"coordination: {name}": count for name, count in counts.items()})
         for client in self._redis:
             happened.update({f"redis: {name}": n for name, n in client.counts.items()})
         return happened
@@ -341,6 +365,7 @@ def is_client_name(name: str) -> bool:
     names = (
         r"(clerk|collections|lua|plain|reader|redis|transactions|visitor)-\d"
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
+        r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|administrator|large-values|expiring|maxmemory"
     )
     return re.fullmatch(names, name) is not None

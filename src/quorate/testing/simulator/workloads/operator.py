@@ -23,8 +23,7 @@ from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.testing.simulator.workloads.late_orders import LateOrders, state_of
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits

@@ -21,7 +21,8 @@ from quorate.client.core.pipelines.steps import StepResult, Steps, Words
 from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.workloads.clients import Dial, random_key
+from quorate.testing.simulator.machines.stream import Dial
+from quorate.testing.simulator.workloads.clients import random_key
 from quorate.testing.simulator.workloads.redis_link import RedisLink
 
 _RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)

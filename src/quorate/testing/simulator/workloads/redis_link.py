@@ -18,8 +18,8 @@ from quorate.client.core.pipelines.steps import (
     Words,
 )
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.client_process import Timers
+from quorate.testing.simulator.machines.stream import Dial
 from quorate.testing.simulator.workloads.late_requests import deliver_late, draw_delay_us
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
@@ -39,7 +39,7 @@ class RedisLink:
         timeout_us: how long it waits for a connection or a reply.
     """
 
-    def __init__(self, *, dial: Dial, scheduler: Scheduler, rng: random.Random) -> None:
+    def __init__(self, *, dial: Dial, scheduler: Timers, rng: random.Random) -> None:
         self.mishaps = rng.choice(_MISHAPS)
         self.late = 0
         self.timeout_us = rng.choice(_TIMEOUTS_US)

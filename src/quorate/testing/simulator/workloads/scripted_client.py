@@ -5,8 +5,7 @@ from collections.abc import Callable, Generator, Sequence
 from functools import partial
 
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 Script = Generator[Sequence[str] | int, list[ReceivedReply], None]

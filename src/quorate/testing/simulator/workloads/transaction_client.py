@@ -6,8 +6,7 @@ from collections.abc import Callable, Sequence
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.checker.transactions import Executed
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.clients import Dial
+from quorate.testing.simulator.machines.stream import ClientStream, Dial
 from quorate.testing.simulator.workloads.late_requests import Command
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits

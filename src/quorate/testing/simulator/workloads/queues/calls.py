@@ -9,8 +9,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.numbered_write import NumberedWrite
 from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.machines.stream import Dial
 from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.workloads.clients import Dial
 
 PAUSE_US = 100_000
 """The longest pause between two calls of a client."""

@@ -1,0 +1,1 @@
+"""The clients of `quorate swarm --coordination`: locks, elections and change feeds."""

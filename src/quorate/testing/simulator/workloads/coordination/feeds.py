@@ -1,0 +1,275 @@
+"""Writers below the prefix of a change feed, and its readers, mirrors and consumers."""
+
+from collections.abc import Callable
+from functools import partial
+
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.replies import array
+from quorate.client.core.clerk.transactions import Reading, TransactionRun
+from quorate.client.core.clerk.transactions import read as read_in_transaction
+from quorate.client.core.errors import ClerkError, PositionTooOldError
+from quorate.client.core.feeds.changes import Change, Position
+from quorate.client.core.feeds.commands import create_feed, read_range
+from quorate.client.core.feeds.consumer import Consumer
+from quorate.client.core.feeds.listing import list_values
+from quorate.client.core.feeds.mirror import MirrorState
+from quorate.client.core.feeds.reader import open_reader
+from quorate.kv.query import read
+from quorate.node.node import Node
+from quorate.testing.simulator.checks.feed_history import (
+    FeedHistory,
+    RecordedChange,
+    RecordedListing,
+    RecordedReader,
+    TrueChange,
+    Values,
+)
+from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.workloads.coordination.clerk import (
+    CrashingClient,
+    SimulatedClerk,
+    WatchingClient,
+)
+from quorate.testing.simulator.workloads.coordination.surroundings import (
+    PAUSE_US,
+    CoordinationRun,
+    Program,
+    call,
+    numbers_in,
+)
+from quorate.testing.simulator.workloads.coordination.transactions import commit, push_number
+
+_PREFIX = b"watched:"
+_UNTRIMMED_PREFIX = b"watch"
+"""Its feed has the same changes. Readers choose the narrower feed, and consumers this one."""
+_UNTRIMMED_STREAM = b"quorate:feed:" + _UNTRIMMED_PREFIX
+_NEVER_REACHED = 1_000_000
+_READ_PREFIXES = (_PREFIX, _PREFIX + b"a")
+_KEYS = [_PREFIX + name for name in (b"a1", b"a2", b"b1", b"b2")]
+_RESULTS = b"consumed"
+_MAX_LENGTHS = (4, 4, 16, 1_000)
+_PAGE_ENTRIES = (1, 3, 1_000)
+_WAITS_S = (0.1, 2.0)
+_LONG_BYTES = 16 * 1024
+"""A feed has only the size of a longer string. So the size of such a value shows its write."""
+_LONG_VALUES = (0.0, 0.15)
+"""The share of writes with a long value; each run draws one."""
+_REOPENINGS = 0.1
+_READER_PAUSES_US = (PAUSE_US // 100, PAUSE_US // 100, 4 * PAUSE_US)
+
+
+class Feeds:
+    """The two feeds of a run, and the record of their use.
+
+    Attributes:
+        is_created: whether both exist. Until then, no client reads or writes.
+    """
+
+    def __init__(self, run: CoordinationRun) -> None:
+        self.is_created = False
+        self.history = FeedHistory(run.rng.choice(_MAX_LENGTHS))
+        self._run = run
+        self._long_values = run.rng.choice(_LONG_VALUES)
+
+    def create(self) -> Program[None]:
+        if not self.is_created:
+            yield create_feed(_UNTRIMMED_PREFIX, _NEVER_REACHED)
+            yield create_feed(_PREFIX, self.history.max_length)
+            self.is_created = True
+
+    def await_creation(self) -> Program[None]:
+        while not self.is_created:
+            yield PAUSE_US
+
+    def write(self) -> Program[ClerkError | None]:
+        """Sets one key: alone, with a time to live, or in a transaction that deletes another."""
+        rng, write = self._run.rng, self._run.begin_write()
+        self.history.writes[write.number] = write
+        (key, other), value = rng.sample(_KEYS, 2), b"%d" % write.number
+        if rng.random() < self._long_values:
+            value = value.ljust(_LONG_BYTES + write.number)
+        transaction = TransactionRun()
+        transaction.delete(other)
+        transaction.put(key, value, None)
+        put = operations.put(key, value, rng.choice((None, None, 0.05, 0.3)))
+        return self._run.record(write, rng.choice((call(put), call(put), commit(transaction))))
+
+    def sample(self) -> Program[None]:
+        """Reads the data and the position in one transaction, which checks the feed itself."""
+        words = [b"QUORATE.EXEC", b"0"]
+        for command in ((b"MGET", *_KEYS), read_range(_UNTRIMMED_STREAM).arguments):
+            words += [b"%d" % len(command), *command]
+        found, (last, *_) = yield Operation(tuple(words), False, array)
+        values = {key: value for key, value in zip(_KEYS, found, strict=True) if value is not None}
+        self.add_listing("the cluster", _PREFIX, Position.parse(last), values)
+
+    def add_listing(
+        self, name: str, prefix: bytes, position: Position, values: dict[bytes, bytes]
+    ) -> None:
+        numbers = {key: int(value) for key, value in values.items()}
+        self.history.listings.append(RecordedListing(name, prefix, position.counter, numbers))
+
+    def check(self, node: Node, *, has_consumer: bool) -> None:
+        query = node.state.query
+        entries = query(read(b"XRANGE", _UNTRIMMED_STREAM, b"-", b"+"))
+        assert isinstance(entries, list), entries
+        changes = [_true_change(entry) for entry in entries]
+        found = {key: query(read(b"GET", key)) for key in _KEYS}
+        final: Values = {key: int(each) for key, each in found.items() if isinstance(each, bytes)}
+        self.history.check(changes, final)
+        results = numbers_in(query(read(b"LRANGE", _RESULTS, b"0", b"-1")))
+        if has_consumer and results != [each.change.position for each in changes]:
+            raise HistoryError(f"of {len(changes)} changes, the consumer has handled {results}")
+        self._run.counts["changes"] += len(changes)
+        self._run.counts["expiries"] += sum(each.change.event == "expired" for each in changes)
+
+
+def _true_change(entry: object) -> TrueChange:
+    """Parses an entry without the client's code, which is under test."""
+    match entry:
+        case [bytes(entry_id), list(words)]:
+            fields = dict(zip(words[::2], words[1::2], strict=True))
+        case _:
+            raise AssertionError(f"a feed has the entry {entry!r}")
+    key, value = fields[b"key"], fields.get(b"value")
+    change = RecordedChange(int(entry_id.split(b"-")[1]), key, fields[b"event"].decode(), value)
+    write = int(fields[b"size"]) - _LONG_BYTES if b"size" in fields else value and int(value)
+    return TrueChange(change, key, write, int(fields[b"index"]))
+
+
+def last_position(node: Node) -> int:
+    length = node.state.query(read(b"XLEN", _UNTRIMMED_STREAM))
+    assert isinstance(length, int), length
+    return length
+
+
+def has_expiring_keys(node: Node) -> bool:
+    return any(node.state.query(read(b"PTTL", key)) not in (-1, -2) for key in _KEYS)
+
+
+class FeedWriter(CrashingClient):
+    """Creates the feeds, and changes their keys."""
+
+    def __init__(self, name: str, run: CoordinationRun, feeds: Feeds) -> None:
+        super().__init__(name, run)
+        self._feeds = feeds
+
+    def _programs(self, _clerk: SimulatedClerk) -> list[Program[None]]:
+        return [self._write()]
+
+    def _write(self) -> Program[None]:
+        while not self._stopped:
+            yield from self._run.attempt(self._feeds.create())
+            if self._feeds.is_created:
+                yield from self._run.attempt(self._feeds.sample())
+                yield from self._feeds.write()
+            yield self._run.rng.choice((PAUSE_US // 10, 2 * PAUSE_US))
+
+
+class _FeedClient(WatchingClient):
+    """Follows the feed, and begins again after each error."""
+
+    def __init__(self, name: str, run: CoordinationRun, feeds: Feeds) -> None:
+        super().__init__(name, run)
+        self._feeds = feeds
+        self._prefix = run.rng.choice(_READ_PREFIXES)
+        self._page_entries = run.rng.choice(_PAGE_ENTRIES)
+        self._wait_s = run.rng.choice(_WAITS_S)
+
+    def _repeat(self, step: Callable[[], Program[None]]) -> Program[None]:
+        yield from self._feeds.await_creation()
+        while True:
+            try:
+                yield from self._run.attempt(step())
+            except PositionTooOldError:
+                self._run.counts["listings that could not keep up"] += 1
+            yield PAUSE_US // 2
+
+
+class ChangeReader(_FeedClient):
+    """Resumes from a position that outlasts its process. Without one, it begins with a listing."""
+
+    def __init__(self, name: str, run: CoordinationRun, feeds: Feeds) -> None:
+        super().__init__(name, run, feeds)
+        self._stored: Position | None = None
+
+    def _programs(self, _clerk: SimulatedClerk) -> list[Program[None]]:
+        return [self._repeat(self._resume)]
+
+    def _resume(self) -> Program[None]:
+        if self._stored is None:
+            values, listed = yield from list_values(self._prefix, self._page_entries)
+            self._feeds.add_listing(self.name, self._prefix, listed.position, values)
+            self._run.counts["listings"] += 1
+            self._stored = listed.position
+        after = self._stored.counter
+        record = RecordedReader(self.name, self._prefix, after, after)
+        self._feeds.history.readers.append(record)
+        try:
+            yield from self._read(record)
+        except PositionTooOldError:
+            self._run.counts["positions too old"] += 1
+            record.too_old_at, self._stored = self._run.cluster.invariants.committed, None
+
+    def _read(self, record: RecordedReader) -> Program[None]:
+        reader = yield from open_reader(self._prefix, self._stored, self._page_entries)
+        self._run.counts["readers resumed"] += 1
+        while self._run.rng.random() > _REOPENINGS:
+            changes = yield from reader.read(self._wait_s)
+            self._run.counts["changes read"] += len(changes)
+            record.changes += [
+                RecordedChange(each.position.counter, each.key, each.event, each.value)
+                for each in changes
+            ]
+            self._stored = reader.position
+            self.progress = record.position = reader.position.counter
+            yield self._run.rng.choice(_READER_PAUSES_US)
+
+
+class MirrorClient(_FeedClient):
+    """Keeps a copy of the values, and records each state of it."""
+
+    def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
+        mirror = MirrorState(self._prefix, self._page_entries)
+        return [self._repeat(partial(self._update, mirror, clerk))]
+
+    def _update(self, mirror: MirrorState, clerk: SimulatedClerk) -> Program[None]:
+        update = yield from mirror.fetch(clerk.process.now, self._wait_s)
+        self._run.counts["mirrors updated"] += bool(update.changes)
+        self._run.counts["mirrors listed again"] += (
+            bool(mirror.stream) and update.listed is not None
+        )
+        mirror.apply(update)
+        self._feeds.add_listing(self.name, self._prefix, mirror.position, mirror.values)
+        self.progress = mirror.position.counter
+
+
+class ConsumingClient(_FeedClient):
+    """One of the processes of a consumer. Its result for a change is that change's position."""
+
+    def _programs(self, _clerk: SimulatedClerk) -> list[Program[None]]:
+        return [self._repeat(self._consume)]
+
+    def _consume(self) -> Program[None]:
+        consumer = Consumer(_UNTRIMMED_PREFIX, "results", None, self._page_entries)
+        while True:
+            change = yield from consumer.next_change(self._wait_s)
+            if change is not None:
+                is_handled = consumer.note_transaction((yield from _handle(consumer, change)))
+                self._run.counts["changes consumed" if is_handled else "consumers overtaken"] += 1
+            if consumer.stored is not None:
+                self.progress = Position.parse(consumer.stored).counter
+
+
+def _handle(consumer: Consumer, change: Change) -> Program[bytes | None]:
+    """Runs the transaction of `Clerk.consume`; returns the position that it has found."""
+    while True:
+        transaction = TransactionRun()
+        reading: Reading = yield read_in_transaction(consumer.key)
+        transaction.add_reading(consumer.key, reading)
+        if reading.value == consumer.stored:
+            push_number(transaction, _RESULTS, change.position.counter)
+            transaction.put(consumer.key, str(change.position), None)
+        if (yield from commit(transaction)):
+            return reading.value

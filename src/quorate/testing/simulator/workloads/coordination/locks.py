@@ -1,0 +1,332 @@
+"""Contenders for a lock, a semaphore and an election, and the observers of that election."""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+
+import msgspec
+
+from quorate.client.core.clerk.deadlines import deadline_after
+from quorate.client.core.clerk.transactions import TransactionRun
+from quorate.client.core.coordination.contender import Contender, ContenderState, LockTerms
+from quorate.client.core.coordination.keeper import (
+    Acquired,
+    LeaseLost,
+    LockCall,
+    LockEvent,
+    NotAcquired,
+    Released,
+)
+from quorate.client.core.coordination.scripts import (
+    GONE,
+    ElectedLeader,
+    Standing,
+    leader_channel,
+    read_leader,
+    requirement,
+)
+from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError
+from quorate.kv.query import read
+from quorate.node.node import Node
+from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
+from quorate.testing.simulator.checks.numbered_write import NumberedWrite
+from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.workloads.coordination.clerk import (
+    CrashingClient,
+    SimulatedClerk,
+    WatchingClient,
+)
+from quorate.testing.simulator.workloads.coordination.keeper_driver import (
+    LockResult,
+    SimulatedKeeper,
+)
+from quorate.testing.simulator.workloads.coordination.surroundings import (
+    PAUSE_US,
+    CoordinationRun,
+    Program,
+    call,
+    numbers_in,
+)
+from quorate.testing.simulator.workloads.coordination.transactions import (
+    check_requirements,
+    commit,
+    push_number,
+)
+
+_PLACES = {"lock": 1, "semaphore": 2, "election": 1}
+_TTLS_US = (300_000, 300_000, 1_000_000)
+"""Shorter than programs may choose, so that leases end often in a short run."""
+_LAST_TTL_US = 300_000_000
+"""The last holders renew nothing, so that all nodes can catch up with the log."""
+_TIMEOUTS_US = (None, None, None, 0, 100_000, 1_000_000)
+_CANCELLATIONS = 0.15
+_LONG_PAUSES = 0.06
+"""The share of first calls, and of grants, after which the process is paused for about a lease."""
+_EARLY_RELEASES = 0.1
+"""The share of writes whose lock another thread releases between its check and the commit."""
+_CLAIMS_PER_PROCESS = 2
+
+
+class Locks:
+    """The histories of the locks that a run uses: the election, and one more.
+
+    Attributes:
+        histories: those of both.
+        election: that of the election.
+    """
+
+    def __init__(self, run: CoordinationRun) -> None:
+        self._run = run
+        names = ("election", run.rng.choice(("lock", "semaphore")))
+        self.histories = [LockHistory(name, _PLACES[name]) for name in names]
+        self.election = self.histories[0]
+        self._serials = count(1)
+
+    def new_name(self, client: str) -> str:
+        return f"{client}.{next(self._serials)}"
+
+    def terms(self, history: LockHistory, claim_name: str, ttl_us: int) -> LockTerms:
+        value = claim_name.encode() if history is self.election else None
+        return LockTerms(history.name.encode(), history.places, ttl_us, value)
+
+    def check_believers(self, history: LockHistory) -> None:
+        """Call it whenever a holder may have begun or resumed to believe that it holds the lock."""
+        believers = history.believers()
+        if len(believers) > history.places:
+            self.lease_failed(f"{history.name}: {believers} all believe that they hold it")
+
+    def lease_failed(self, text: str) -> None:
+        if self._run.options.has_good_clocks:
+            raise HistoryError(f"a lease has ended early: {text}")
+        self._run.counts["leases ended early by bad clocks"] += 1
+
+    def check(self, node: Node) -> None:
+        tokens = [token for history in self.histories for token in history.tokens]
+        if len(set(tokens)) < len(tokens):
+            raise HistoryError(f"two locks have granted one token: {sorted(tokens)}")
+        for history in self.histories:
+            journal = node.state.query(read(b"LRANGE", _journal(history), b"0", b"-1"))
+            history.check(numbers_in(journal))
+
+
+def _journal(history: LockHistory) -> bytes:
+    return b"fenced:" + history.name.encode()
+
+
+class _Attempt(msgspec.Struct):
+    """A contender's record, and the function that resumes its program while that waits."""
+
+    history: LockHistory
+    claim: RecordedClaim
+    resume: Callable[[object], None] | None = None
+
+    def end_wait(self, *, is_acquired: bool) -> None:
+        resume, self.resume = self.resume, None
+        if resume is not None:
+            resume(is_acquired)
+
+
+class _LockProcess:
+    """One process with its keeper. It records what happens to its contenders."""
+
+    def __init__(
+        self, name: str, run: CoordinationRun, locks: Locks, clerk: SimulatedClerk
+    ) -> None:
+        self._name = locks.new_name(name)
+        self._run = run
+        self._locks = locks
+        self._process = clerk.process
+        self._attempts: dict[Contender, _Attempt] = {}
+        self.keeper = SimulatedKeeper(
+            self._name.encode(), clerk, on_event=self._note_event, on_result=self._note_result
+        )
+
+    def acquire(self, history: LockHistory, *, is_last: bool) -> Program[Contender | None]:
+        """Waits for a lock; returns its holder, or None if it has given up or failed."""
+        rng, name = self._run.rng, self._locks.new_name(self._name)
+        ttl_us = _LAST_TTL_US if is_last else rng.choice(_TTLS_US)
+        contender = Contender(self._locks.terms(history, name, ttl_us))
+        self._attempts[contender] = attempt = _Attempt(history, RecordedClaim(name, self._run.now))
+
+        def begin(resume: Callable[[object], None]) -> None:
+            attempt.resume = lambda result: self._process.after(1, partial(resume, result))
+            self.keeper.acquire(contender, None if is_last else rng.choice(_TIMEOUTS_US))
+            self._maybe_pause(ttl_us, "contenders paused before a reply")
+
+        if not is_last and rng.random() < _CANCELLATIONS:
+            self._process.after(rng.randrange(1, PAUSE_US), partial(self._cancel, contender))
+        if not (yield begin):
+            return None
+        self._maybe_pause(ttl_us, "holders paused")
+        return contender
+
+    def _maybe_pause(self, ttl_us: int, event: str) -> None:
+        if ttl_us in _TTLS_US and self._run.rng.random() < _LONG_PAUSES:
+            self._run.counts[event] += 1
+            self._process.pause(self._run.rng.randrange(ttl_us // 2, 2 * ttl_us))
+
+    def _cancel(self, contender: Contender) -> None:
+        if (attempt := self._attempts[contender]).resume is not None:
+            self._run.counts["waits cancelled"] += 1
+            attempt.end_wait(is_acquired=False)
+            self.keeper.release(contender)
+
+    def write(self, contender: Contender) -> Program[None]:
+        """Requires the lock without asking the local clock, so only the cluster can refuse."""
+        attempt, write = self._attempts[contender], self._run.begin_write()
+        attempt.history.add_write(write, attempt.claim)
+        error = yield from self._run.record(write, self._push(contender, write))
+        self._run.counts["fenced writes"] += error is None
+        self._run.counts["fenced writes refused"] += isinstance(error, LockLostError)
+
+    def _push(self, contender: Contender, write: NumberedWrite) -> Program[None]:
+        while True:
+            transaction = TransactionRun()
+            transaction.require(requirement(contender))
+            push_number(transaction, _journal(self._attempts[contender].history), write.number)
+            yield from check_requirements(transaction)
+            if self._run.rng.random() < _EARLY_RELEASES:
+                self.keeper.release(contender)
+                yield PAUSE_US
+            write.begun = self._run.now  # no earlier run of the transaction has written
+            if (yield from commit(transaction)):
+                return
+            self._run.counts["fenced writes in conflict"] += 1
+
+    def _note_result(self, lock_call: LockCall, result: LockResult) -> None:
+        """Notes a waiter's arrival in the queue. After its lease it may have arrived again."""
+        contender = lock_call.contender
+        attempt = self._attempts[contender]
+        self._process.after(0, partial(self._locks.check_believers, attempt.history))
+        is_late = contender.state is ContenderState.WAITING and (
+            self._process.now >= contender.expires_at
+        )
+        if isinstance(result, Standing) and (is_late or contender.state is ContenderState.JOINING):
+            self._run.counts["waiters past their lease"] += is_late
+            if self._run.options.has_good_clocks:
+                attempt.claim.queued = self._run.now
+        if result is True:
+            attempt.claim.released = self._run.now
+
+    def _note_event(self, event: LockEvent) -> None:
+        contender, counts = event.contender, self._run.counts
+        attempt = self._attempts[contender]
+        history, claim = attempt.history, attempt.claim
+        match event:
+            case Acquired():
+                counts["grants"] += 1
+                counts["grants after a wait"] += contender.stale_token > 0
+                claim.granted, claim.token = self._run.now, contender.token
+                history.grant(claim, lambda: contender.is_held(self._process.now))
+                self._locks.check_believers(history)
+                attempt.end_wait(is_acquired=True)
+            case NotAcquired(error=error):
+                counts["waits timed out"] += isinstance(error, LockTimeoutError)
+                self._run.check_error(error)
+                attempt.end_wait(is_acquired=False)
+            case LeaseLost() if contender.loss != GONE:
+                counts["leases lost"] += 1
+            case LeaseLost() | Released(error=LockLostError()):
+                self._locks.lease_failed(f"{history.name}: the cluster has removed {claim}")
+            case Released(error=ClerkError() as failure):
+                self._run.check_error(failure)
+
+
+class ContendingClient(CrashingClient):
+    """Acquires locks, writes while it holds them or believes so, and releases them."""
+
+    def __init__(self, name: str, run: CoordinationRun, locks: Locks) -> None:
+        super().__init__(name, run)
+        self._locks = locks
+        self._process: _LockProcess | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        return super().is_idle and (self._process is None or self._process.keeper.is_idle)
+
+    def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
+        self._process = process = _LockProcess(self.name, self._run, self._locks, clerk)
+        return [self._contend(process) for _ in range(_CLAIMS_PER_PROCESS)]
+
+    def _contend(self, process: _LockProcess) -> Program[None]:
+        rng = self._run.rng
+        while not self._stopped:
+            history = rng.choice(self._locks.histories)
+            contender = yield from process.acquire(history, is_last=False)
+            if contender is not None:
+                for _ in range(rng.choice((0, 1, 2, 2))):
+                    yield from process.write(contender)
+                    yield rng.choice((PAUSE_US // 10, PAUSE_US))
+                process.keeper.release(contender)
+            yield PAUSE_US
+
+
+def hold_all(run: CoordinationRun, locks: Locks, clerk: SimulatedClerk) -> Program[None]:
+    """Acquires every place of every lock, and keeps them: none is left with a dead contender."""
+    process = _LockProcess("last", run, locks, clerk)
+    for history in locks.histories:
+        for _ in range(history.places):
+            while (yield from process.acquire(history, is_last=True)) is None:
+                yield PAUSE_US
+
+
+class ElectionObserver(WatchingClient):
+    """Like `observe`, it reads the leader after each message, and when the leader's lease ends."""
+
+    def __init__(self, name: str, run: CoordinationRun, locks: Locks) -> None:
+        super().__init__(name, run)
+        self._history = locks.election
+        self._terms = locks.terms(locks.election, name, _LAST_TTL_US)
+        self._has_message = False
+        self._resume: Callable[[object], None] | None = None
+
+    def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
+        self._has_message, self._resume = False, None
+        self._subscribe(clerk)
+        return [self._observe(clerk)]
+
+    def _subscribe(self, clerk: SimulatedClerk) -> None:
+        clerk.subscribe(leader_channel(self._terms.name), partial(self._receive, clerk))
+
+    def _receive(self, clerk: SimulatedClerk, item: object) -> None:
+        if isinstance(item, ClerkError):
+            self._run.check_error(item)
+            clerk.process.after(PAUSE_US, partial(self._subscribe, clerk))
+        else:
+            self._has_message = True
+            self._wake(self._resume)
+
+    def _observe(self, clerk: SimulatedClerk) -> Program[None]:
+        lease_end: int | None = None
+        while True:
+            if not self._has_message:
+                yield partial(self._sleep, clerk, lease_end)
+            self._has_message = False
+            try:
+                reading = yield from call(read_leader(self._terms))
+            except ClerkError as error:
+                self._run.check_error(error)
+                lease_end = clerk.process.now + PAUSE_US
+            else:
+                lease_end = deadline_after(reading.lease_left_s, clerk.process.now)
+                if reading.leader is not None:
+                    self._note(reading.leader)
+
+    def _sleep(
+        self, clerk: SimulatedClerk, until: int | None, resume: Callable[[object], None]
+    ) -> None:
+        self._resume = resume
+        if until is not None:
+            clerk.process.at(until, partial(self._wake, resume))
+
+    def _wake(self, resume: Callable[[object], None] | None) -> None:
+        if resume is not None and resume is self._resume:
+            self._resume = None
+            resume(None)
+
+    def _note(self, leader: ElectedLeader) -> None:
+        if leader.token < self.progress:
+            raise HistoryError(f"{self.name} has seen {leader} after token {self.progress}")
+        self._run.counts["leaders observed"] += leader.token > self.progress
+        self.progress = leader.token
+        self._history.observe(leader.value.decode(), leader.token)
