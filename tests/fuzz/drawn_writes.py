@@ -46,6 +46,10 @@ _RARELY_RIGHT = (
     b"SORT set:140 BY nosort LIMIT 0 40 STORE KEY",
     b"COPY hash:140 KEY REPLACE",
     b"SCRIPT FLUSH",
+    b"QUORATE.FEED ADD quorate:feed:cached cached: 5",
+    b"QUORATE.FEED DEL quorate:feed:cached",
+    b"XGROUP CREATE quorate:feed:s 1 0",
+    b"XREADGROUP GROUP 1 0 STREAMS quorate:feed:s >",
 )
 """Calls that are seldom valid when they are drawn from their syntax."""
 _TOPICS = (

@@ -105,6 +105,7 @@ def contents(machine):
 def first_writes(rng):
     return [
         *(encode_request(LoggedCommand(0, "", words)) for words in FIRST_CALLS),
+        encode_request(LoggedCommand(0, "", b"QUORATE.FEED ADD quorate:feed:s s 20".split())),
         encode_request(SetUser("", b"ann", [b"on", b"+@all", b"~*"])),
         encode_request(draw_settings(rng)),
     ]

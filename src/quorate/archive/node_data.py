@@ -14,9 +14,10 @@ from quorate.codec.batch import Submission, decode_batch
 from quorate.codec.errors import DecodeError
 from quorate.raft.entry import EntryKind
 from quorate.raft.snapshot import LogStart
+from quorate.replica.calendar import Calendar
 from quorate.replica.failures import Interceptor, Place
 from quorate.replica.records import SectionHead
-from quorate.replica.replicated_state import decode_level
+from quorate.replica.replicated_state import calendar_after, decode_level
 from quorate.storage.disk import Disk
 from quorate.storage.errors import CorruptionError
 from quorate.storage.identity import load_identity
@@ -79,13 +80,18 @@ class NodeData:
         voters = {voter.id for each in configurations if each is not None for voter in each.voters}
         return self.last_index if voters == {self.identity.node} else self.snapshot_index
 
-    @property
-    def level(self) -> int:
-        """The feature level at the end of the log."""
-        for entry in reversed(self._entries):
-            if entry.kind is EntryKind.LEVEL:
-                return decode_level(entry.data).level
-        return self._read_head().level if self.snapshot_index else 1
+    def level_and_date(self) -> tuple[int, int]:
+        """Returns the feature level and the date at the end of the log, without a replay."""
+        level, time_ms, calendar = 1, 0, Calendar()
+        if self.snapshot_index:
+            head = self._read_head()
+            level, time_ms, calendar = head.level, head.time_ms, head.calendar
+        for entry in self._entries:
+            if entry.index > self.snapshot_index:
+                time_ms, calendar = entry.time_ms, calendar_after(calendar, entry, level)
+                if entry.kind is EntryKind.LEVEL:
+                    level = decode_level(entry.data).level
+        return level, time_ms + calendar.offset_ms
 
     def _read_head(self) -> SectionHead:
         with closing(self._disk.open(self._snapshot_name)) as file:

@@ -21,10 +21,10 @@ TIME_MS = 70_000
 LEAST_TOKEN = 9 * 10**17
 
 
-def old_cluster(path, *, level=7):
+def old_cluster(path, *, level=7, date_ms=DAY_MS):
     """Writes the directory of a sole voter, whose cluster time is `TIME_MS`."""
     me = Member(NodeId(1), "h:2", "h:1")
-    entry = Entry(1, 1, TIME_MS, EntryKind.LEVEL, encode_level(LevelChange(level, DAY_MS)))
+    entry = Entry(1, 1, TIME_MS, EntryKind.LEVEL, encode_level(LevelChange(level, date_ms)))
     with DirectoryDisk(path, create=True) as disk:
         Store.initialize(disk, cluster_id="old", node=me.id, data_id="data-1", members=(me,))
         store = Store.open(disk)
@@ -77,6 +77,13 @@ def test_least_token_holds_and_the_next_restore_warns(make, tmp_path):
 def test_least_token_is_refused_at_a_level_without_tokens(make, tmp_path):
     _, ended = make(old_cluster(tmp_path / "old", level=6), "--least-token=5")
     assert (ended.returncode, b"leave out --least-token" in ended.stderr) == (2, True)
+
+
+@pytest.mark.parametrize("level", [6, 7])
+def test_recovery_warns_if_the_date_is_ahead(level, tmp_path):
+    old = old_cluster(tmp_path / "old", level=level, date_ms=wall_clock_ms() + DAY_MS)
+    for ended in (quorate("recover", f"--data-dir={old}", "--id=1"), recover(old)[1]):
+        assert (ended.returncode, b"tokens may repeat" in ended.stderr) == (0, level == 7)
 
 
 def test_repeated_recovery_does_not_ignore_a_greater_least_token(tmp_path):

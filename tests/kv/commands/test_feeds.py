@@ -6,8 +6,9 @@ from tests.kv.server import Server
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import KeyChanged
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
-from quorate.kv.data.keyspace import FREED_PER_MS
+from quorate.kv.data.keyspace import FREED_PER_MS, LEAST_REMOVAL_ROOM_BYTES
 from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import OK, ErrorReply
 
 STREAM = b"quorate:feed:c"
@@ -79,6 +80,46 @@ def test_evicted_keys_are_reported_and_the_stream_is_not_evicted(server):
     evicted = {each[b"key"] for each in entries(server) if each[b"event"] == b"evicted"}
     assert evicted
     assert evicted == {b"c:%d" % n for n in range(12)} - {*server.read("KEYS", "c:*")}
+
+
+def test_feed_stops_growing_in_a_full_cluster(server):
+    """`PEXPIRE` is never refused, and each call used to add the key's value to the feed."""
+    server.write("QUORATE.FEED", "ADD", STREAM, "c:", 10**9)
+    server.write("SET", "c:a", bytes(MAX_FEED_VALUE_BYTES))
+    server.configure("maxmemory", 1)
+    calls = LEAST_REMOVAL_ROOM_BYTES // MAX_FEED_VALUE_BYTES + 50
+    assert {server.write("PEXPIRE", "c:a", 10**6) for _ in range(calls)} == {1}
+    assert server.read("MEMORY", "USAGE", STREAM) < LEAST_REMOVAL_ROOM_BYTES + 50_000
+    (_, oldest), (_, last) = positions(server)
+    assert (last, server.read("XLEN", STREAM)) == (1 + calls, last - oldest)
+
+
+@pytest.mark.parametrize(
+    ("setting", "error"), [(("maxmemory", 100_000), "OOM"), (("max-work-ms", 10), TOO_MUCH_WORK)]
+)
+def test_entries_count_towards_the_limits_of_a_script(server, setting, error):
+    server.write("SET", "c:a", bytes(MAX_FEED_VALUE_BYTES))
+    server.configure(*setting)
+    script = "for n = 1, 200 do redis.call('SETBIT', KEYS[1], 0, n % 2) end"
+    assert error in str(server.write("EVAL", script, 1, "c:a"))
+    assert server.read("XLEN", STREAM) == 1
+
+
+def test_write_to_many_keys_is_refused_if_its_entries_would_pass_the_ceiling(server):
+    server.configure("max-work-ms", 10)
+    assert server.write("MSET", *["other", 1] * 1_500) is OK
+    assert TOO_MUCH_WORK in server.write("MSET", *["c:a", 1] * 1_500).text
+    assert changes(server) == []
+
+
+def test_key_from_an_earlier_level_is_no_feed_whatever_its_name():
+    server = Server(6)
+    server.write("SET", "quorate:feed:mine", 1)
+    server.level = 7
+    server.write("QUORATE.FEED", "ADD", STREAM, "", 100)
+    assert server.write("INCR", "quorate:feed:mine") == 2
+    server.write("FLUSHALL")
+    assert server.read("KEYS", "*") == [STREAM]
 
 
 def test_stream_and_groups_outlast_flushes_and_swaps(server):

@@ -174,6 +174,13 @@ def test_noloop_skips_only_own_writes(cluster, writer, mode):
     assert client.send() == invalidations(b"k")
 
 
+def test_noloop_does_not_skip_a_feed_that_an_own_write_appends_to(cluster, writer):
+    writer.send("QUORATE.FEED ADD quorate:feed:k k 10")
+    client = tracking(cluster, "NOLOOP")
+    client.send("XLEN quorate:feed:k")
+    assert client.send("SET k 1") == [b"OK", *invalidations(b"quorate:feed:k")]
+
+
 def test_noloop_does_not_skip_a_key_that_an_own_write_evicts(cluster):
     client = tracking(cluster, "NOLOOP")
     client.send(("SET", "k", "x" * 3_000, "EX", 100), "STRLEN k")

@@ -183,7 +183,7 @@ def test_comparison_names_differences(source, target):
             "SET a 0",
             "DEL b",
             "EXPIRE c 5000",
-            "SET x 1",
+            "SET quorate:feed:x 1",  # no feed, despite its name
             "HEXPIRE e 5000 FIELDS 1 f",
             "ZADD z 2 m",
             "LSET long 2999 0",
@@ -265,6 +265,18 @@ def test_replace_keeps_other_keys_apart_from_the_changes(source, target):
         source.must("FLUSHALL")
         assert "keys that the cluster had before" in running.error()
     assert target.must("GET", "kept") == b"1"
+
+
+def test_feed_of_the_cluster_is_no_key_to_compare_and_gets_the_changes(source, target):
+    target.must("QUORATE.FEED", "ADD", "quorate:feed:c", "c:", 10)
+    source.must("SET", "c:a", 1)
+    try:
+        with Import(source.url, target.servers, "--compare") as running:
+            running.await_caught_up()
+            running.switch()
+        assert target.must("XLEN", "quorate:feed:c") == 1
+    finally:
+        target.must("QUORATE.FEED", "DEL", "quorate:feed:c")
 
 
 def test_replica_is_a_source(source, target):

@@ -12,13 +12,18 @@ from quorate.cli.common.node_options import (
     check_own_address,
     read_address,
 )
+from quorate.cli.common.progress_line import print_warning
 from quorate.codec.errors import DecodeError
 from quorate.kv.data.tokens import MAX_LEAST_TOKEN
 from quorate.protocol.addresses import is_loopback
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import Member
+from quorate.replica.new_history import NewHistory
 from quorate.storage.disk import Disk
 from quorate.storage.users_file import load_users
+
+_TOLERATED_LEAD_MS = 5_000
+"""Clocks that differ by no more than this count as right."""
 
 least_token_option = click.option(
     "--least-token",
@@ -29,9 +34,16 @@ least_token_option = click.option(
 )
 
 
-def check_has_tokens(level: int) -> None:
-    """Refuses `--least-token` for data of a feature level that cannot store it."""
-    if level < Since.TOKENS:
+def check_tokens(history: NewHistory, *, level: int, last_token: int) -> None:
+    """Warns if tokens may repeat; refuses `--least-token` at a level that cannot store it."""
+    if level >= Since.TOKENS:
+        if not history.least_token and last_token // 1000 > history.date_ms + _TOLERATED_LEAD_MS:
+            print_warning(
+                f"fencing tokens in this data may have reached {last_token}, which is ahead of "
+                "this machine's clock, so tokens may repeat. If programs use locks or feeds, run "
+                "this command again with --least-token and the greatest token that they have seen"
+            )
+    elif history.least_token:
         raise CommandFailure(
             f"this data has level {level}, and tokens begin with level {Since.TOKENS}: leave out "
             "--least-token. If the old cluster issued tokens later, raise the new cluster's level, "

@@ -12,7 +12,7 @@ from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.failure_search import timeout_option
 from quorate.cli.backups.new_cluster import (
-    check_has_tokens,
+    check_tokens,
     least_token_option,
     next_steps,
     read_new_cluster,
@@ -118,17 +118,20 @@ def recover(
         with naming_misplaced_data(data_dir, print_warning), DirectoryDisk(data_dir) as disk:
             if text := warning_of_quarantine(disk):
                 print_warning(text)
-            if least_token:
-                check_has_tokens(NodeData(disk).level)
             member = None
             if cluster_id is not None and client is not None and peer is not None:
                 member = Member(NodeId(node), peer, client, secrets.token_hex(16))
-                if force_new_cluster:
-                    history = NewHistory(wall_clock_ms(), least_token or 0)
-                    _recover(disk, cluster_id, member, places, history=history, timeout_s=timeout_s)
-                    click.echo("\n".join(next_steps(disk, cluster_id, member, data_dir)))
-                    return
             survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
+            history = NewHistory(wall_clock_ms(), least_token or 0)
+            level, date_ms = NodeData(disk).level_and_date()
+            # Only a replay, which may fail, would give the last token. Tokens follow the date.
+            check_tokens(history, level=level, last_token=date_ms * 1000)
+            if force_new_cluster:
+                assert cluster_id is not None
+                assert member is not None
+                _recover(disk, cluster_id, member, places, history=history, timeout_s=timeout_s)
+                click.echo("\n".join(next_steps(disk, cluster_id, member, data_dir)))
+                return
             _show(survivor)
             if places:
                 check_skips(NodeData(disk), places, timeout_s=timeout_s)
@@ -179,9 +182,6 @@ def _recover(
     timeout_s: float,
 ) -> None:
     if places:
-        examine_survivor(
-            disk, member.id, cluster_id=cluster_id, member=member
-        )  # fails before the replay
         recover_without(
             disk, places, cluster_id=cluster_id, member=member, history=history, timeout_s=timeout_s
         )

@@ -12,7 +12,7 @@ from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.points_in_time import PointInTime
 from quorate.archive.replay import Replay
 from quorate.cli.backups.new_cluster import (
-    check_has_tokens,
+    check_tokens,
     least_token_option,
     next_steps,
     read_new_cluster,
@@ -28,7 +28,6 @@ from quorate.cli.backups.sources import (
 )
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
-from quorate.cli.common.progress_line import print_warning
 from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.new_history import NewHistory
@@ -37,9 +36,6 @@ from quorate.runtime.files.data_directory import packed_files
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.identity import FILE_NAME
-
-_TOLERATED_LEAD_MS = 5_000
-"""Clocks that differ by no more than this count as right."""
 
 
 @click.command()
@@ -108,7 +104,7 @@ def restore(
             predecessors = origin_of(opened).lineage(old_id)
             replay = replay_source(opened, point)
             history = NewHistory(wall_clock_ms(), least_token or 0)
-            _check_tokens(replay, history)
+            check_tokens(history, level=replay.state.level, last_token=replay.machine.last_token)
             lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
             archive = archive_location_of(opened)
             _write(
@@ -125,19 +121,6 @@ def restore(
     click.echo("\n".join(lines))
     if archive:
         click.echo("to archive:   add --archive on every node; the old location will do")
-
-
-def _check_tokens(replay: Replay, history: NewHistory) -> None:
-    """Warns if the clock cannot show how far the tokens of the old cluster have grown since."""
-    last_token = replay.machine.last_token
-    if history.least_token:
-        check_has_tokens(replay.state.level)
-    elif last_token // 1000 > history.date_ms + _TOLERATED_LEAD_MS:
-        print_warning(
-            f"the last fencing token in this data, {last_token}, is ahead of this machine's clock, "
-            "so tokens may repeat. If programs use locks or feeds, restore again with "
-            "--least-token and the greatest token that they have seen"
-        )
 
 
 def _write(

@@ -45,6 +45,7 @@ _DATABASE_BYTES: Final = 8 * 1024
 """The computed memory of a dropped database, without its keys. Level 7 fixes it."""
 
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
+LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
@@ -120,7 +121,7 @@ class Keyspace:
         self.publisher = Publisher(self.subscribers, self.events)
         self.databases: list[Database] = []
         self.notifier = Notifier(self.publisher, self.events, self.databases)
-        self.feeds = FeedStreams(self.databases, self.clock, self.tokens, self.events)
+        self.feeds = FeedStreams(self.databases, self.clock, self.tokens, self.events, self._ledger)
         self.has_feeds = False
         self._old_feeds = NO_FEEDS
         self._recordings = 0
@@ -144,6 +145,7 @@ class Keyspace:
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
             self.max_reply_bytes = _max_reply_bytes(settings)
+            self.feeds.max_size = self.max_memory + self.removal_room if self.max_memory else 0
             self.resume_key_events()
             self.events.add(SettingsChanged(settings))
 
@@ -180,6 +182,11 @@ class Keyspace:
         """The size that no write may exceed, if there is a limit: an eighth beyond the limit."""
         limit = self.max_memory
         return max(limit + max(_LEAST_MARGIN_BYTES, limit // 8), self.tolerated_bytes)
+
+    @property
+    def removal_room(self) -> int:
+        """How many more bytes the writes may use that a full cluster does not refuse."""
+        return max(LEAST_REMOVAL_ROOM_BYTES, self.max_memory // 4)
 
     def has_room_for(self, size: int) -> bool:
         """Whether the data may grow by this many bytes, up to `greatest_size`.

@@ -16,7 +16,6 @@ from quorate.slices import pause_point
 
 STEPS_PER_PAUSE: Final = 5_000
 _EVENT_STEPS: Final = 10
-_LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
 CollectionT = TypeVar("CollectionT", bound=Collection)
 _MASK = 2**64 - 1
 NO_OPTIONS: Final[Options] = {}
@@ -162,7 +161,7 @@ class Context:
                 so that a full cluster can remove data, although their records take memory too.
         """
         keyspace = self.keyspace
-        more_room = 0 if may_add_data else max(_LEAST_REMOVAL_ROOM_BYTES, keyspace.max_memory // 4)
+        more_room = 0 if may_add_data else keyspace.removal_room
         if self.level >= Since.MEMORY_MARGIN:
             keyspace.require_room(-more_room)
         keyspace.check_held_messages()

@@ -26,7 +26,7 @@ from quorate.kv.errors import CommandError
 from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.demand import FindDemand
-from quorate.kv.table.feed_guard import check_feed_streams
+from quorate.kv.table.feed_guard import check_write_with_feeds
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
 from quorate.protocol.levels import Since
@@ -288,7 +288,7 @@ class Command(Definition):
             CommandError: the call has failed, and has changed nothing.
         """
         if self.is_write and context.keyspace.has_feeds and not self.is_scripting:
-            check_feed_streams(context, self.name, arguments, self.used_keys)
+            check_write_with_feeds(context, self.name, arguments, self.used_keys)
         if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
             reply = _call(self.run, context, arguments, 1)

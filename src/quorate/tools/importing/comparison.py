@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple
 
-from quorate.kv.data.feeds.feed import STREAM_PREFIX
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
 from quorate.tools.importing.ledger import KeySet
@@ -44,10 +43,11 @@ class _Fingerprint(NamedTuple):
 
 def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
     """Yields the names of all keys in pages, without the streams of feeds."""
+    feeds = side.feed_streams() if isinstance(side, Target) and database == 0 else set()
     cursor = b"0"
     while True:
         ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
-        if names := [name for name in names if not name.startswith(STREAM_PREFIX)]:
+        if names := [name for name in names if name not in feeds]:
             yield names
         if cursor == b"0":
             return

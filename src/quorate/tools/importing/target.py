@@ -97,11 +97,17 @@ class Target:
             raise ClusterLostError(f"the cluster refuses {arguments[0].decode()}: {reply}")
         return reply
 
-    def count_keys(self) -> int:
-        """Returns the number of keys without the streams of feeds, which no flush removes."""
+    def feed_streams(self) -> set[bytes]:
+        """Returns the keys of the feeds, which are in database 0 and which no flush removes."""
         (feeds,) = self.read(0, [[b"QUORATE.FEED", b"LIST"]])
+        if isinstance(feeds, Exception):  # levels before 7 refuse it
+            return set()
+        return {feed[0] for feed in feeds}
+
+    def count_keys(self) -> int:
+        """Returns the number of keys without the streams of feeds."""
         keys: int = sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
-        return keys - len(feeds) if isinstance(feeds, list) else keys  # earlier levels refuse it
+        return keys - len(self.feed_streams())
 
     def time_ms(self) -> int:
         """Returns the time by the clocks of the nodes."""

@@ -12,6 +12,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.event_stream import EventStream
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, Feed
 from quorate.kv.data.feeds.table import NO_FEEDS
+from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.packing import Kept, Packed
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.types.collection import Collection, total_length
@@ -37,19 +38,28 @@ class FeedStreams:
         clock: has the index of the present entry.
         tokens: issues the epochs.
         events: reports the changes of the streams to the node.
+        ledger: has the computed memory of all keys.
 
     Attributes:
         table: the feeds; only `Keyspace.set_feeds` changes it.
+        max_size: no stream grows while all keys take more bytes than this; 0 for no limit.
     """
 
     def __init__(
-        self, databases: list[Database], clock: Clock, tokens: Tokens, events: EventStream
+        self,
+        databases: list[Database],
+        clock: Clock,
+        tokens: Tokens,
+        events: EventStream,
+        ledger: Ledger,
     ) -> None:
         self.table = NO_FEEDS
+        self.max_size = 0
         self._databases = databases
         self._clock = clock
         self._tokens = tokens
         self._events = events
+        self._ledger = ledger
         self._trimming = Trimming()
 
     def stream_of(self, feed: Feed) -> Stream:
@@ -122,10 +132,18 @@ class FeedStreams:
         database, stream, events = self._databases[0], self.stream_of(feed), self._events
         writer, events.writer = events.writer, 0  # the write's own client does not know of this
         database.prepare_change(feed.stream, stream)
+        old_size = stream.size
         stream.add(entry_id or next_id(stream.last_id), fields)
         if stream.length > feed.max_length:
-            self._trimming.max_length = feed.max_length
-            stream.trim(self._trimming)
+            self._trim(stream, feed.max_length)
+        if 0 < self.max_size < self._ledger.size:
+            # A full cluster accepts `EXPIRE` and `RENAME`, which could fill a node's memory here.
+            while stream.size > old_size and stream.length > 1:
+                self._trim(stream, stream.length - 1)
         database.update(feed.stream, stream)
         events.writer = writer
         pause_point()
+
+    def _trim(self, stream: Stream, length: int) -> None:
+        self._trimming.max_length = length
+        stream.trim(self._trimming)
