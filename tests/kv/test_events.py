@@ -9,10 +9,10 @@ from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import (
     AllKeysChanged,
-    Change,
     KeyChanged,
     ScriptLogged,
     SettingsChanged,
+    StateChange,
     WorkMeasured,
 )
 from quorate.kv.data.keyspace import Keyspace
@@ -86,7 +86,7 @@ def test_restored_machine_reports_what_its_snapshot_has(server):
 
 def changes_after(server, *command):
     server.write(*command)
-    return [event for event in server.machine.take_events() if isinstance(event, Change)]
+    return [event for event in server.machine.take_events() if isinstance(event, StateChange)]
 
 
 @pytest.fixture

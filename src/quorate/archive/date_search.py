@@ -11,7 +11,7 @@ from typing import NamedTuple
 from quorate.archive.clock_offset import ClockOffsets
 from quorate.archive.errors import NoSuchPointInTimeError, reading
 from quorate.archive.names import format_date
-from quorate.archive.replay import Position
+from quorate.archive.replay import LogPoint
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind
@@ -45,8 +45,8 @@ class _Point:
         return self.time_ms + self.calendar.offset_ms
 
     @property
-    def position(self) -> Position:
-        return Position(self.index, self.date_ms)
+    def position(self) -> LogPoint:
+        return LogPoint(self.index, self.date_ms)
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -9,7 +9,7 @@ from quorate.archive.date_search import DateSearch, read_head
 from quorate.archive.errors import DamageError, NoSuchPointInTimeError
 from quorate.archive.memory import load_memory
 from quorate.archive.points_in_time import LATEST, PointInTime, advice_on_unix_time
-from quorate.archive.replay import Position, Replay
+from quorate.archive.replay import LogPoint, Replay
 from quorate.codec.batch import Submission, decode_batch
 from quorate.codec.errors import DecodeError
 from quorate.raft.entry import EntryKind
@@ -161,7 +161,7 @@ class NodeData:
 
     def _begin(self, point: PointInTime) -> Replay:
         """Returns the latest state in the directory that is not after `point`."""
-        first = Position(self.snapshot_index)
+        first = LogPoint(self.snapshot_index)
         if self.snapshot_index == 0:
             return Replay()
         if point.index is None or point.index >= self.snapshot_index:

@@ -6,7 +6,7 @@ from quorate.archive.date_scan import search_archive
 from quorate.archive.errors import NoSuchPointInTimeError
 from quorate.archive.names import ArchivedSnapshot, format_date
 from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Position, Replay
+from quorate.archive.replay import LogPoint, Replay
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +63,7 @@ def _replay(reader: ArchiveReader, point: PointInTime) -> Replay:
         last = max(stretch.last, snapshots[-1].last if snapshots else 0)
         needed = last if point == LATEST else point.index
         if needed is not None and stretch.reach < needed:  # refused before much is read
-            raise _refusal(reader, point, Position(stretch.reach), following, last)
+            raise _refusal(reader, point, LogPoint(stretch.reach), following, last)
         replay = Replay() if snapshot is None else reader.load(snapshot)
         if replay is not None:
             break
@@ -93,14 +93,14 @@ def advice_on_unix_time(index: int) -> str:
 def _refusal(
     reader: ArchiveReader,
     wanted: PointInTime,
-    reached: Position,
+    reached: LogPoint,
     following: ArchivedSnapshot | None,
     last_index: int,
 ) -> NoSuchPointInTimeError:
     if reached.index == 0:
         reason = "`quorate verify` shows the moments that it has"
     elif following is not None:
-        after = Position(following.last, following.date_ms)
+        after = LogPoint(following.last, following.date_ms)
         reason = f"the nearest moments are {reached} and {after}: give one of them as --at"
     elif last_index > reached.index:
         reason = f"nothing after {reached} can be restored: give --at {reached.index}"

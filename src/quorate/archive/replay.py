@@ -22,7 +22,7 @@ from quorate.wire.announcement import LEVELS
 
 
 @dataclass(frozen=True, slots=True)
-class Position:
+class LogPoint:
     """An entry's index, and its Unix time if that is known."""
 
     index: int
@@ -85,8 +85,8 @@ class Replay:
         return self.state.last_applied
 
     @property
-    def position(self) -> Position:
-        return Position(self.index, self.date_ms)
+    def position(self) -> LogPoint:
+        return LogPoint(self.index, self.date_ms)
 
     @property
     def keys(self) -> int:

@@ -7,14 +7,14 @@ from typing import NamedTuple
 from quorate.archive.names import ArchivedSnapshot
 from quorate.archive.points_in_time import PointInTime
 from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Position, Replay
+from quorate.archive.replay import LogPoint, Replay
 
 
 class Span(NamedTuple):
     """Every point in time from `first` to `last` can be restored."""
 
-    first: Position
-    last: Position
+    first: LogPoint
+    last: LogPoint
 
 
 @dataclass

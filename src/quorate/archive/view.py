@@ -19,7 +19,7 @@ Each piece costs a request during a restore, and a starting node lists them all.
 """
 
 
-class Listing(NamedTuple):
+class ArchiveListing(NamedTuple):
     """The end of an archive.
 
     Attributes:
@@ -53,7 +53,7 @@ class Bookmark(NamedTuple):
 
 def list_end(
     archive: Archive, bookmark: Bookmark | None, *, log_start: int, is_thorough: bool = False
-) -> Listing:
+) -> ArchiveListing:
     """Lists what is new since a bookmark, or everything a node needs if objects have disappeared.
 
     Args:
@@ -68,14 +68,16 @@ def list_end(
         return listing
     snapshot = max(archive.snapshots(), default=None)
     if snapshot is None:
-        return Listing(True, 0, None, list(archive.pieces()))
+        return ArchiveListing(True, 0, None, list(archive.pieces()))
     oldest = next(archive.pieces(), None)
     floor = snapshot.last if oldest is None else min(snapshot.last, oldest.first - 1)
     pieces = list(archive.pieces(ending_from=min(log_start, snapshot.last)))
-    return Listing(True, floor, snapshot, pieces)
+    return ArchiveListing(True, floor, snapshot, pieces)
 
 
-def _list_additions(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) -> Listing | None:
+def _list_additions(
+    archive: Archive, bookmark: Bookmark, *, is_thorough: bool
+) -> ArchiveListing | None:
     """Returns None if objects have disappeared."""
     known, first = bookmark.snapshot, bookmark.first_piece
     snapshot_index = 0 if known is None else known.last
@@ -89,7 +91,7 @@ def _list_additions(archive: Archive, bookmark: Bookmark, *, is_thorough: bool) 
     if not is_intact or known not in (None, *snapshots) or bookmark.piece not in (None, *pieces):
         return None
     additions = [piece for piece in pieces if piece.last >= bookmark.ending_from]
-    return Listing(False, 0, max(snapshots, default=None), additions)
+    return ArchiveListing(False, 0, max(snapshots, default=None), additions)
 
 
 class ArchiveView:
@@ -109,7 +111,7 @@ class ArchiveView:
         self._since_snapshot: set[Piece] = set()
         self._bytes_since_snapshot = 0
 
-    def with_listing(self, listing: Listing) -> "ArchiveView":
+    def with_listing(self, listing: ArchiveListing) -> "ArchiveView":
         """Applies a listing; returns this view, or a new one in its place."""
         view = ArchiveView(floor=listing.floor) if listing.is_whole else self
         if listing.snapshot is not None:

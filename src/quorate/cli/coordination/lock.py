@@ -118,7 +118,9 @@ def lock(
             servers, username=access.username, password=access.password, tls=access.tls
         ) as clerk:
             semaphore = clerk.semaphore(os.fsencode(name), limit, ttl=ttl, timeout=timeout)
-            return await _Run(name, command, ttl * _GRACE_SHARE, signals).under(semaphore.acquire)
+            return await _LockedRun(name, command, ttl * _GRACE_SHARE, signals).under(
+                semaphore.acquire
+            )
 
     with contextlib.closing(signals), warnings_on_stderr():
         status = asyncio.run(run())
@@ -128,7 +130,7 @@ def lock(
     return status if status >= 0 else 128 - status
 
 
-class _Run:
+class _LockedRun:
     """Waits for the lock, runs the command, and releases the lock."""
 
     def __init__(

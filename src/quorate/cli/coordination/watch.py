@@ -26,7 +26,7 @@ from quorate.client.core.feeds.changes import Position
 from quorate.transfer.json_lines.writer import json_of_bytes
 
 
-class _Line(NamedTuple):
+class _OutputLine(NamedTuple):
     position: Position | None
     event: str
     key: bytes | None = None
@@ -126,19 +126,21 @@ def _lines(
     contents: bool,
     wait: float | None,
     timeout: float | None,
-) -> Iterator[_Line]:
+) -> Iterator[_OutputLine]:
     try:
         if contents:
             values, after = clerk.listing(prefix, timeout=timeout)
             # These lines have no position: a reader that resumed from one would miss the others.
             for key in sorted(values):
-                yield _Line(None, "present", key, "string", values[key])
-            yield _Line(after, "listed")
+                yield _OutputLine(None, "present", key, "string", values[key])
+            yield _OutputLine(after, "listed")
         wait = math.inf if wait is None else wait
         with clerk.changes(prefix, after=after, wait=wait, timeout=timeout) as changes:
             _when_output_closes(changes.close)
             for change in changes:
-                yield _Line(change.position, change.event, change.key, change.type, change.value)
+                yield _OutputLine(
+                    change.position, change.event, change.key, change.type, change.value
+                )
     except NoSuchFeedError as error:
         shown = shlex.quote(os.fsdecode(prefix))
         raise CommandFailure(

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from quorate.kv.acl.selectors import EVERYTHING, Selector
-from quorate.kv.data.events import Change
+from quorate.kv.data.events import StateChange
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import ANY, CHANNEL_NAME, UsedKeys
 from quorate.kv.table.definition import Definition
@@ -212,7 +212,7 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 FIRST_USERS = Users()
 
 
-class UsersChanged(Change, frozen=True):
+class UsersChanged(StateChange, frozen=True):
     """An entry or a snapshot has replaced the users."""
 
     users: Users

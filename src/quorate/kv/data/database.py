@@ -30,7 +30,7 @@ from quorate.kv.data.packing import (
 )
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.values import CHANGE_SHIFT, Changes, Growing, Leftovers, String, Value
+from quorate.kv.data.values import CHANGE_SHIFT, Growing, LastChanges, Leftovers, String, Value
 from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
@@ -96,8 +96,8 @@ class Database:
         self._notifier = notifier
         self._journal = journal
         self._recorded: KeyRecords | None = None
-        self.changes = Changes()
-        self._noted: Changes | None = None  # these three are the last write of `_note_index`
+        self.changes = LastChanges()
+        self._noted: LastChanges | None = None  # these three are the last write of `_note_index`
         self._noted_slot = self._noted_index = 0
         self.size = 0
         self._clock = clock
@@ -409,7 +409,7 @@ class Database:
 
     def note_change_of_all(self) -> None:
         """Notes that the database has another content than before."""
-        self.changes = Changes(self._clock.index)
+        self.changes = LastChanges(self._clock.index)
 
     def has_changed(self, key: bytes, *, since: int) -> bool:
         """Whether a key, or another key in its slot of `changes`, has changed after an entry.

@@ -3,7 +3,14 @@
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.kv.data.events import AllKeysChanged, Change, Event, KeyChanged, KeysTracked, Published
+from quorate.kv.data.events import (
+    AllKeysChanged,
+    Event,
+    KeyChanged,
+    KeysTracked,
+    Published,
+    StateChange,
+)
 from quorate.kv.data.journal import Journal
 from quorate.slices import end_slice
 
@@ -76,11 +83,11 @@ class EventStream:
 
     def add(self, event: Event) -> None:
         if self.has_listener:
-            is_held = self._journal.is_open and isinstance(event, Change)
+            is_held = self._journal.is_open and isinstance(event, StateChange)
             (self.held if is_held else self._ready).append(event)
 
     def add_unless_repeated(self, event: Event) -> None:
-        """Adds an event that is no `Change`, unless it equals the last one."""
+        """Adds an event that is no `StateChange`, unless it equals the last one."""
         if not self._ready or self._ready[-1] != event:
             self.add(event)
 

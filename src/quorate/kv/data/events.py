@@ -13,14 +13,14 @@ class Event(msgspec.Struct, frozen=True, gc=False):
     """Something that has happened in the machine, even if its command is undone later."""
 
 
-class Change(Event, frozen=True):
+class StateChange(Event, frozen=True):
     """An event that reports a change of the replicated state, such as `acl.users.UsersChanged`.
 
     In a script or transaction it is held until the end, and dropped if that is undone.
     """
 
 
-class KeyChanged(Change, frozen=True):
+class KeyChanged(StateChange, frozen=True):
     """A key in the node's `KeyInterest` may have changed or expired, in any database.
 
     Attributes:
@@ -44,11 +44,11 @@ class KeysTracked(Event, frozen=True):
     reader: int
 
 
-class AllKeysChanged(Change, frozen=True):
+class AllKeysChanged(StateChange, frozen=True):
     """A database was flushed or swapped."""
 
 
-class Published(Change, frozen=True):
+class Published(StateChange, frozen=True):
     """A message that has a subscriber on some node.
 
     Attributes:
@@ -71,7 +71,7 @@ class MessagesDropped(Event, frozen=True):
     """Key-space events were not published, because that would have passed the ceiling on work."""
 
 
-class SubscribersCounted(Change, frozen=True):
+class SubscribersCounted(StateChange, frozen=True):
     """An entry or a snapshot has set or dropped rows of a node in the table of subscribers.
 
     Attributes:
@@ -89,7 +89,7 @@ class SubscribersCounted(Change, frozen=True):
     refused: frozenset[bytes] = frozenset()
 
 
-class SettingsChanged(Change, frozen=True):
+class SettingsChanged(StateChange, frozen=True):
     """Carries the cluster's settings after a change of any of them."""
 
     settings: ClusterSettings

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from quorate.kv.data.hashed_dict import HashedDict
 from quorate.kv.data.packing import Expiring, Kept, Packed, Stored, unpack, with_deadline
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import CHANGE_SHIFT, Changes, Growing, String, Value
+from quorate.kv.data.values import CHANGE_SHIFT, Growing, LastChanges, String, Value
 from quorate.slices import pause_point
 
 RECORD_BYTES: Final = 50
@@ -136,7 +136,9 @@ class Journal:
         for old in self._strings.values():
             old.undo()
             pause_point()
-        for database in self.databases[::-1]:  # a flushed one shares `Changes` with its successor
+        for database in self.databases[
+            ::-1
+        ]:  # a flushed one shares `LastChanges` with its successor
             database.restore_recorded()
         self.removed.clear()
 
@@ -163,19 +165,19 @@ class Journal:
 class KeyRecords:
     """What the keys of one database held before their first change in a recording.
 
-    Methods that add a record take the database's present `Changes`.
+    Methods that add a record take the database's present `LastChanges`.
 
     Args:
         journal: shared by all databases.
         values: the database's values.
-        changes: the database's `Changes` at its first change.
+        changes: the database's `LastChanges` at its first change.
 
     Attributes:
         stored: what each changed key held.
         originals: the changed keys that still hold an original that is neither short nor packed.
     """
 
-    def __init__(self, journal: Journal, values: HashedDict[Stored], changes: Changes) -> None:
+    def __init__(self, journal: Journal, values: HashedDict[Stored], changes: LastChanges) -> None:
         self.stored: dict[bytes, Stored | None] = {}
         self.originals: set[bytes] = set()
         self._journal = journal
@@ -184,7 +186,7 @@ class KeyRecords:
         self._indices = changes.of_some
         self._places: dict[int, int | None] = {}
 
-    def add(self, key: bytes, changes: Changes) -> None:
+    def add(self, key: bytes, changes: LastChanges) -> None:
         """Records what a key holds, before it changes."""
         if key in self.stored:
             return
@@ -207,19 +209,19 @@ class KeyRecords:
         self.stored[key] = stored
         self._journal.kept_bytes += size
 
-    def add_place(self, key: bytes, changes: Changes) -> None:
+    def add_place(self, key: bytes, changes: LastChanges) -> None:
         """Records only the index that `changes` has for the slot of a key."""
         place = self._values.hash_of(key) >> CHANGE_SHIFT
-        # Undo drops the `Changes` of a later swap as a whole.
+        # Undo drops the `LastChanges` of a later swap as a whole.
         if changes is self._changes:
             self._places.setdefault(place, self._indices.get(place))
 
-    def add_removal(self, key: bytes, changes: Changes) -> None:
+    def add_removal(self, key: bytes, changes: LastChanges) -> None:
         """Records that the value of a key is about to leave it."""
         self.add(key, changes)
         self._release(key)
 
-    def add_replacement(self, key: bytes, value: Kept, changes: Changes) -> Kept:
+    def add_replacement(self, key: bytes, value: Kept, changes: LastChanges) -> Kept:
         """Records that a key gets a value. Returns that value, or the original if it is equal."""
         self.add(key, changes)
         if isinstance(value, Collection):

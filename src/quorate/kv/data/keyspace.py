@@ -19,7 +19,7 @@ from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.subscriber_counts import SubscriberCounts
 from quorate.kv.data.tokens import Tokens
-from quorate.kv.data.values import Changes
+from quorate.kv.data.values import LastChanges
 from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError
 from quorate.kv.work import STEPS_PER_MS
 from quorate.protocol.levels import Since
@@ -128,7 +128,7 @@ class Keyspace:
         self._old_size = self._old_token = 0
         self._old_next_ms = NEVER
         self._recorded_drops: list[Database] = []
-        self._old_databases: list[tuple[Database, Changes]] = []
+        self._old_databases: list[tuple[Database, LastChanges]] = []
         self.databases += [self._new_database() for _ in range(DATABASES)]
 
     def _new_database(self) -> Database:

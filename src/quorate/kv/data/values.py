@@ -106,7 +106,7 @@ CHANGE_SHIFT: Final = 20
 """Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
 
 
-class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """When the keys of a database changed last: the indices of entries.
 
     Attributes:
@@ -117,6 +117,6 @@ class Changes(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     of_all: int = 0
     of_some: dict[int, int] = msgspec.field(default_factory=dict)
 
-    def copy(self) -> "Changes":
+    def copy(self) -> "LastChanges":
         """Returns the changes as of now, without changes at level 1, which has no indices."""
-        return Changes(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})
+        return LastChanges(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})

@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from quorate.kv.data.values import Changes
+from quorate.kv.data.values import LastChanges
 from quorate.kv.formats.section import decode_section
 
 _HASH_BYTES = 16
@@ -40,7 +40,7 @@ class KeyspaceHash:
             self._others.update(others)
             self._last_others = others
         changes = contents.changes
-        if changes is not None and changes != Changes():
+        if changes is not None and changes != LastChanges():
             places = sorted(changes.of_some.items())
             self._sum += _hash(_encode((contents.database, changes.of_all, places)))
         for item in self._encoded_items(contents.database, contents.items):

@@ -15,7 +15,7 @@ from quorate.kv.data.types.scripts import Library, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.data.values import Changes
+from quorate.kv.data.values import LastChanges
 from quorate.kv.formats.subscriptions import SavedRows
 
 MORE_OF_STRING: Final = -1
@@ -56,7 +56,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     time_ms: int
     database: int
     items: list[_Item]
-    changes: Changes | None = None
+    changes: LastChanges | None = None
     users: Users | None = None
     max_memory: int = 0
     script: SavedScript | Library | None = None

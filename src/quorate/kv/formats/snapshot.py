@@ -18,7 +18,7 @@ from quorate.kv.data.packing import Packed, unpack, with_deadline
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.scripts import Library, SavedScript
-from quorate.kv.data.values import Changes, String, encodable
+from quorate.kv.data.values import LastChanges, String, encodable
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import (
     END_OF_STRING,
@@ -40,7 +40,7 @@ STRING_PART_BYTES: Final = 1024 * 1024
 _ITEM_BYTES: Final = 12
 """About how many bytes an item takes in a section beside its key and value."""
 
-_NO_CHANGES: Final = Changes()
+_NO_CHANGES: Final = LastChanges()
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
@@ -101,7 +101,7 @@ def _sections_without_keys(
 
 
 def _sections_with_keys(
-    head: tuple[int, int], walks: list[tuple[int, DatabaseWalk, Changes]], *, cuts_strings: bool
+    head: tuple[int, int], walks: list[tuple[int, DatabaseWalk, LastChanges]], *, cuts_strings: bool
 ) -> Iterator[bytes]:
     for database, walk, changes in walks:
         items: list[object] = []

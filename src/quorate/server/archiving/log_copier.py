@@ -8,7 +8,7 @@ from quorate.archive.clock_offset import ClockComparison
 from quorate.archive.names import writer_of
 from quorate.archive.object_store import ArchiveError
 from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents
-from quorate.archive.view import ArchiveView, Bookmark, Listing, list_end
+from quorate.archive.view import ArchiveListing, ArchiveView, Bookmark, list_end
 from quorate.codec.origin import Origin
 from quorate.node.node import Node
 from quorate.runtime.background import in_background
@@ -107,7 +107,7 @@ class LogCopier:
         await self._losses.check_known_gaps()
         await self._losses.follow(view)
 
-    async def _list_end(self) -> Listing:
+    async def _list_end(self) -> ArchiveListing:
         now_us, log_start = monotonic_us(), self._raft.log_start.index
         pause_us = self.view.pieces_since_snapshot * _PAUSE_PER_PIECE_US
         is_thorough = now_us >= self._listed_thoroughly_at_us + pause_us

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from quorate.kv.commands.streams.arguments import find_stream, no_group
 from quorate.kv.commands.streams.progress import lag_of
 from quorate.kv.commands.streams.replies import ReplyMeter
-from quorate.kv.data.types.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Consumer, Group
+from quorate.kv.data.types.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Group, GroupConsumer
 from quorate.kv.data.types.streams.stream import Entry, Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ
@@ -153,7 +153,7 @@ class _Details:
         }
         return _as_map(self._meter, fields)
 
-    def _of_consumer(self, group: Group, consumer: Consumer) -> Reply:
+    def _of_consumer(self, group: Group, consumer: GroupConsumer) -> Reply:
         active_ms = consumer.active_ms
         fields: _Fields = {
             b"name": consumer.name,
@@ -164,7 +164,7 @@ class _Details:
         }
         return _as_map(self._meter, fields)
 
-    def _pending(self, group: Group, consumer: Consumer | None) -> Reply:
+    def _pending(self, group: Group, consumer: GroupConsumer | None) -> Reply:
         items: list[Reply] = []
         for each in group.pending_from(MIN_ID, consumer):
             names = [group.consumer_with(each.owner).name] if consumer is None else []

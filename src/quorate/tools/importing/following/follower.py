@@ -7,7 +7,7 @@ from itertools import groupby
 from quorate.kv.data.keyspace import DATABASES
 from quorate.tools.importing.comparison import note_keys
 from quorate.tools.importing.following.feed import SourceFeed
-from quorate.tools.importing.following.mirror import Mirror
+from quorate.tools.importing.following.mirror import SourceMirror
 from quorate.tools.importing.loader import RECORDS_PER_REPORT, Loader, load_code
 from quorate.tools.importing.reports import Console, Omissions, counted, named, quoted
 from quorate.tools.importing.source import Fetched, SourcePosition
@@ -40,7 +40,7 @@ class SourceFollower:
         self,
         feeds: list[SourceFeed],
         target: Target,
-        mirror: Mirror,
+        mirror: SourceMirror,
         omissions: Omissions,
         console: Console,
         *,

@@ -9,7 +9,7 @@ from pathlib import Path
 from quorate.tools.importing.clocks import warn_if_clocks_differ
 from quorate.tools.importing.following.feed import SourceFeed
 from quorate.tools.importing.following.follower import SourceFollower
-from quorate.tools.importing.following.mirror import Mirror
+from quorate.tools.importing.following.mirror import SourceMirror
 from quorate.tools.importing.following.shards import Shards
 from quorate.tools.importing.following.switch import Switch, SwitchPlan
 from quorate.tools.importing.following.unsent import UnsentChanges
@@ -111,7 +111,7 @@ class LiveImport:
             f"received a snapshot of {counted(keys, 'key')} in {time.monotonic() - begun:.1f} s"
         )
 
-        mirror = Mirror(target, ledger, self._omissions, console)
+        mirror = SourceMirror(target, ledger, self._omissions, console)
         follower = SourceFollower(
             feeds, target, mirror, self._omissions, console, replaces=self._replaces
         )
@@ -132,7 +132,7 @@ class LiveImport:
             raise
         self.holds_deadlines = False
 
-    def _release(self, mirror: Mirror) -> None:
+    def _release(self, mirror: SourceMirror) -> None:
         """Restores the true deadlines, unless the cluster fails or the operator interrupts."""
         with contextlib.suppress(ImportFailedError, KeyboardInterrupt):
             self._target.abandon()

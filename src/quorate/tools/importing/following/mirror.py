@@ -34,7 +34,7 @@ class _QueuedChange(NamedTuple):
     read: list[Key]
 
 
-class Mirror:
+class SourceMirror:
     """Applies steps. It keeps the order within a database, and around commands on several.
 
     Attributes:

@@ -7,7 +7,7 @@ from itertools import chain, islice
 from quorate.tools.importing.clocks import check_date, warn_if_clocks_differ
 from quorate.tools.importing.comparison import Comparison
 from quorate.tools.importing.following.follower import Positions, SourceFollower
-from quorate.tools.importing.following.mirror import Mirror
+from quorate.tools.importing.following.mirror import SourceMirror
 from quorate.tools.importing.following.shards import Shards
 from quorate.tools.importing.following.unsent import UnsentChanges
 from quorate.tools.importing.reports import Console, ImportFailedError, counted, named
@@ -52,7 +52,7 @@ class Switch:
         shards: Shards,
         target: Target,
         follower: SourceFollower,
-        mirror: Mirror,
+        mirror: SourceMirror,
         unsent: UnsentChanges,
         plan: SwitchPlan,
         console: Console,

@@ -50,7 +50,7 @@ PENDING_ENTRY_BYTES: Final = 64
 """About the computed memory of a pending entry, in both lists."""
 
 
-class Consumer:
+class GroupConsumer:
     """A consumer as it was when it was read.
 
     Attributes:
@@ -172,20 +172,20 @@ class Group:
         """Returns the number of a consumer; an empty string if there is no such consumer."""
         return self._rows.get(self._prefix + b"n" + name)
 
-    def consumer(self, name: bytes) -> Consumer | None:
+    def consumer(self, name: bytes) -> GroupConsumer | None:
         number = self.consumer_number(name)
         return self.consumer_with(number) if number else None
 
-    def consumer_with(self, number: bytes) -> Consumer:
+    def consumer_with(self, number: bytes) -> GroupConsumer:
         """Returns the existing consumer with this number."""
-        return Consumer(number, self._rows.get(self._prefix + b"c" + number))
+        return GroupConsumer(number, self._rows.get(self._prefix + b"c" + number))
 
-    def consumers(self) -> Iterator[Consumer]:
+    def consumers(self) -> Iterator[GroupConsumer]:
         """Yields the consumers in the order of their names."""
         for _, number in self._rows.rows_with(self._prefix + b"n"):
             yield self.consumer_with(number)
 
-    def add_consumer(self, name: bytes, seen_ms: int) -> Consumer:
+    def add_consumer(self, name: bytes, seen_ms: int) -> GroupConsumer:
         """Adds a consumer that does not exist."""
         self._last_number += 1
         self.consumer_count += 1
@@ -194,7 +194,7 @@ class Group:
         self._rows.set(self._prefix + b"n" + name, number)
         self._rows.set(self._prefix + b"c" + number, row)
         self._save()
-        return Consumer(number, row)
+        return GroupConsumer(number, row)
 
     def set_times(self, number: bytes, *, seen_ms: int, active_ms: int | None) -> None:
         """Sets the times of a consumer. None leaves its `active_ms` as it is."""
@@ -217,7 +217,7 @@ class Group:
         return Pages(self._rows, self._prefix + b"o" + number, ID_BYTES)
 
     def plan_removal(
-        self, consumer: Consumer, spend: Callable[[int], None]
+        self, consumer: GroupConsumer, spend: Callable[[int], None]
     ) -> tuple[list[bytes], list[bytes]]:
         """Pays for `remove_consumer`. Returns the keys of the pages to remove and to change."""
         shared: list[bytes] = []
@@ -227,7 +227,9 @@ class Group:
                 shared.append(self._pending.key_of(entry_id))
         return self._keys_with(self._prefix + b"o" + consumer.number, spend), shared
 
-    def remove_consumer(self, consumer: Consumer, plan: tuple[list[bytes], list[bytes]]) -> None:
+    def remove_consumer(
+        self, consumer: GroupConsumer, plan: tuple[list[bytes], list[bytes]]
+    ) -> None:
         """Removes a consumer and its pending entries. It may pause."""
         own, shared = plan
         for key in own:
@@ -256,7 +258,7 @@ class Group:
         return self._pending.last()[:ID_BYTES]
 
     def pending_from(
-        self, start: bytes, consumer: Consumer | None = None
+        self, start: bytes, consumer: GroupConsumer | None = None
     ) -> Iterator[PendingEntry]:
         """Yields the pending entries from an id on; all, or those of one consumer."""
         if consumer is None:
