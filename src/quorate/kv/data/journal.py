@@ -136,9 +136,8 @@ class Journal:
         for old in self._strings.values():
             old.undo()
             pause_point()
-        for database in self.databases[
-            ::-1
-        ]:  # a flushed one shares `LastChanges` with its successor
+        # A flushed database shares its `LastChanges` with its successor.
+        for database in self.databases[::-1]:
             database.restore_recorded()
         self.removed.clear()
 
