@@ -51,6 +51,8 @@ def is_free(clerk, name):
         (["", "--", "true"], 2, "NAME must have 1 to 1024 bytes"),
         (["--ttl=0.1", "a", "--", "true"], 2, "Invalid value for '--ttl': 0.1 is not in the range"),
         (["a", "curl", "--user", "ann"], 2, "give a lock, then --, then a command"),
+        (["--", "nice", "true"], 2, "give a lock, then --, then a command"),
+        (["a", "echo", "--", "file"], 2, "give a lock, then --, then a command"),
         (["a", "--", "no-such-program"], 127, "cannot run 'no-such-program': No such file"),
         (["a", "--", "ls -l"], 127, "cannot run 'ls -l': No such file or directory. No shell is"),
         (["a", "--", os.devnull], 126, "cannot run '/dev/null': Permission denied"),

@@ -49,12 +49,20 @@ _DEADLINE_INTERVAL_S = 0.1
 
 
 class _LockCommand(click.Command):
-    """Insists on `--`: without it, an option of the command could be taken for one of ours."""
+    """Insists that the command is exactly what follows the first `--`.
+
+    Otherwise an option of the command could be taken for one of ours, or its first word for the
+    name, as in `quorate lock $UNSET -- nice make`.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        if "--" not in args[:-1] and not {*args} & {*ctx.help_option_names}:
+        command = tuple(args[args.index("--") + 1 :]) if "--" in args else ()
+        if not command and not {*args} & {*ctx.help_option_names}:
             raise click.UsageError(_HOW_TO_CALL, ctx)
-        return super().parse_args(ctx, args)
+        rest = super().parse_args(ctx, args)
+        if not command or ctx.params["command"] != command:
+            raise click.UsageError(_HOW_TO_CALL, ctx)
+        return rest
 
 
 @click.command(cls=_LockCommand)
@@ -102,8 +110,6 @@ def lock(
     """
     if not 0 < len(os.fsencode(name)) <= MAX_NAME_BYTES:
         raise click.UsageError(f"NAME must have 1 to {MAX_NAME_BYTES} bytes")
-    if not command:
-        raise click.UsageError(_HOW_TO_CALL)
     _check_program(command[0])
     try:
         servers = check_one_cluster(servers, access)
