@@ -4,6 +4,8 @@ quorate feed create config:    # once
 python configuration.py
 """
 
+import math
+
 from quorate import Clerk
 
 
@@ -13,7 +15,8 @@ def apply(values):
     print(f"using the database at {host}:{port}", flush=True)
 
 
-with Clerk() as clerk, clerk.mirror("config:") as config:
+# In an outage, the service keeps its last configuration. By default it gets an error after 30 s.
+with Clerk() as clerk, clerk.mirror("config:", max_age=math.inf) as config:
     while True:
         values, position = config.snapshot()  # one state: never half of a transaction
         apply(values)
