@@ -61,11 +61,28 @@ def test_new_consumer_begins_at_its_start():
     assert results(driver, new_consumer(start)) == b"2"
 
 
-def test_new_consumer_begins_in_a_full_feed_that_keeps_moving():
-    driver = MachineDriver(max_length=2)
-    driver.put("1", "2")
-    driver.meanwhile = lambda: driver.put("3")
-    assert driver.run(new_consumer().next_change(0)).value == b"3"
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_consumer_without_a_position_does_not_skip_changes(is_restored):
+    driver = MachineDriver(max_length=4)
+    results(driver, new_consumer())
+    driver.server.write("FLUSHALL")
+    driver.put(*"1234")
+    if is_restored:
+        driver.server.machine.begin_history(date_ms=0, least_token=0)
+    with pytest.raises(PositionTooOldError, match="has no position"):
+        results(driver, new_consumer())
+    start = driver.last()
+    driver.put("5")
+    assert results(driver, new_consumer(start)) == b"5"
+
+
+def test_consumer_finds_its_flush_in_a_full_feed_that_keeps_moving():
+    driver = MachineDriver(max_length=20)
+    driver.put(*"x" * 20)
+    driver.server.write("FLUSHALL")
+    driver.meanwhile = lambda: driver.put("y")
+    consumer = Consumer(PREFIX, "billing", None)
+    assert driver.run(consumer.next_change(0)).event == "flushall"
 
 
 def test_consumer_of_quiet_keys_stays_within_a_busy_feed():

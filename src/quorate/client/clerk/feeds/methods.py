@@ -95,8 +95,9 @@ class FeedMethods:
         """Runs `handle(t, change)` in a transaction for each change below `prefix`, exactly once.
 
         The transaction also stores the position of the consumer `name`. A new consumer begins after
-        `start`, by default at the oldest change in the feed. Returns the number of changes that it
-        has handled, after `wait` seconds without one or when the Clerk is closed.
+        `start`, by default with the feed's first change; if the feed has dropped that, this raises
+        `PositionTooOldError`. Returns the number of changes that it has handled, after `wait`
+        seconds without one or when the Clerk is closed.
 
         If `handle` raises an exception, this raises it, and the next call begins with that change.
         """

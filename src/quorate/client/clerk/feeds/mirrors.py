@@ -129,9 +129,7 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
         self._check_current()
         target = as_position("position", position)
         if target is None:
-            with contextlib.suppress(
-                NotExecutedError
-            ):  # the wait reports what keeps the mirror back
+            with contextlib.suppress(NotExecutedError):  # the wait reports a lasting failure
                 present: FeedRange = yield commands.read_range(state.stream)
                 target = present.last
         # The time also covers a position of another feed or epoch.

@@ -5,7 +5,9 @@ the handler and moves the position only if it finds what this process has seen l
 processes with one name, only one commits each change; the other learns the new position.
 
 A flush removes the position together with the results. The consumer then continues at the flush,
-which leaves the same data as if it had handled the earlier changes before the flush.
+which leaves the same data as if it had handled the earlier changes before the flush. Once the feed
+has dropped the flush, the consumer looks like a new one. So a consumer without a position or a
+`start` begins only in a feed that still has all its changes.
 """
 
 from collections import deque
@@ -14,7 +16,7 @@ from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.errors import PositionTooOldError
 from quorate.client.core.feeds.changes import Change, Position, position_before
-from quorate.client.core.feeds.commands import Plan
+from quorate.client.core.feeds.commands import FeedEntry, Plan, read_entries
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader, open_reader
 
 MAX_UNSAVED_ENTRIES = 1000
@@ -123,22 +125,31 @@ class Consumer:
             return (yield from open_reader(self._prefix, self._saved, self._page_entries))
         self._start, self._saved = self._saved or self._start, None
         flush = yield from self._last_flush()
-        return (yield from self._open_at(position_before(flush) if flush else self._start))
-
-    def _open_at(self, position: Position | None) -> Plan[FeedReader]:
-        reader = yield from open_reader(self._prefix, position, self._page_entries)
-        if position is None:
-            reader.rewind()
-        return reader
+        after = position_before(flush) if flush else self._start or (yield from self._beginning())
+        return (yield from open_reader(self._prefix, after, self._page_entries))
 
     def _last_flush(self) -> Plan[Position | None]:
         """Returns the position of the last flush or swap after the start, if there is one."""
-        reader, flush = (yield from self._open_at(self._start)), None
+        reader = yield from open_reader(self._prefix, self._start, self._page_entries)
+        if self._start is None:
+            reader.rewind()
+        flush = None
         while not reader.is_current:
             for change in (yield from reader.read(0)):
                 if change.key is None:
                     flush = change.position
         return flush
+
+    def _beginning(self) -> Plan[Position]:
+        """Returns the position at which the feed was created, if it has all changes since then."""
+        feed = (yield from open_reader(self._prefix, None)).feed
+        first: list[FeedEntry] = yield read_entries(feed.stream, feed.oldest, 1, 0)
+        if feed.oldest.counter or (first and first[0].change.event == "epoch"):
+            raise PositionTooOldError(
+                "the consumer has no position, because it is new or was flushed, and its feed has "
+                "dropped changes or was restored. Give it a `start`, such as a listing's position"
+            )
+        return feed.oldest
 
     def _parse(self, stored: bytes) -> Position:
         try:
