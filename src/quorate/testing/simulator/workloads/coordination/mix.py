@@ -3,9 +3,8 @@
 from collections import Counter
 from collections.abc import Callable, Iterator
 
-from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.clerk.replies import check_ok
 from quorate.node.node import Node
+from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.coordination.clerk import (
     CrashingClient,
@@ -31,12 +30,11 @@ from quorate.testing.simulator.workloads.coordination.surroundings import (
     PAUSE_US,
     CoordinationRun,
     Program,
-    call,
 )
+from quorate.testing.simulator.workloads.scripted_client import Script, ScriptedClient
 
 _CONTENDERS = 3
 _MEMORY_IN_KEYS = 200
-_REMOVE_LIMIT = Operation((b"CONFIG", b"SET", b"maxmemory", b"0"), False, check_ok)
 
 
 class CoordinationMix:
@@ -63,6 +61,7 @@ class CoordinationMix:
             *self._consumers,
         ]
         self.clients = {client.name: client for client in clients}
+        self._has_memory_limit = True  # other clients may have set one
         self._last_step = ""
 
     def wind_down(self, members: list[SimulatedServer]) -> Iterator[Callable[[], str]]:
@@ -71,7 +70,18 @@ class CoordinationMix:
         Contenders and writers have ended, but readers and observers go on. Each function describes
         a problem, or returns an empty text.
         """
-        last = SimulatedClerk(self._run)
+        run = self._run
+        administrator = ScriptedClient(
+            self._remove_memory_limit,
+            servers=[address_of(member.id) for member in members],
+            dial=run.dial,
+            scheduler=run.scheduler,
+            rng=run.rng,
+        )
+        administrator.start()
+        yield lambda: "maxmemory cannot be changed" if self._has_memory_limit else ""
+        administrator.stop()
+        last = SimulatedClerk(run)
         last.run(self._work_last(last))
         yield lambda: self._last_step
         yield lambda: self._describe_lag(members[0])
@@ -81,10 +91,13 @@ class CoordinationMix:
         end = self._run.now + PAUSE_US
         yield lambda: "requests are still under way" if self._run.now < end else ""
 
+    def _remove_memory_limit(self, _address: str) -> Script:
+        while (yield ["CONFIG SET maxmemory 0"]) != [b"OK"]:
+            yield PAUSE_US
+        self._has_memory_limit = False
+
     def _work_last(self, clerk: SimulatedClerk) -> Program[None]:
         self._last_step = "the last write is refused"
-        while not (yield from self._run.attempt(call(_REMOVE_LIMIT))):
-            yield PAUSE_US
         while not (yield from self._run.attempt(self._feeds.create())):
             yield PAUSE_US
         while (yield from self._feeds.write()) is not None:
