@@ -81,6 +81,6 @@ SEEDS = {
     "coordination/last_waiter_is_served_first": 11,
     "coordination/commit_ignores_a_lost_lock": 14,
     "coordination/feed_lacks_expiries": 11,
-    "coordination/reader_skips_trimmed_changes": 11,
+    "coordination/reader_skips_trimmed_changes": 52,
     "coordination/consumer_ignores_a_moved_position": 11,
 }

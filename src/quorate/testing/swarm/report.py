@@ -38,6 +38,9 @@ def print_summary(results: Sequence[RunResult]) -> None:
             middle = int(statistics.median(values))
             click.echo(f"{name:<50} {middle:>9,} {values[0]:>9,} {values[-1]:>9,}")
     _print_coverage("faults", KINDS, [result.faults for result in results])
+    happened = [report.happened for report in reports]
+    if events := {name for each in happened for name in each if name.startswith("coordination: ")}:
+        _print_coverage("locks and feeds", sorted(events), happened)
     if IS_COMPILED:
         click.echo("\nrare events are counted in the source only: set QUORATE_COMPILE=0 for that")
         return
