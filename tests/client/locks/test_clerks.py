@@ -206,6 +206,11 @@ def test_observer_follows_the_leaders(clerk, name):
     assert next(leaders) == ElectedLeader(b"second", second.result().token)
     second.result().release()
     assert next(leaders) is None
+    with ThreadPoolExecutor() as pool, election.lead("third"):
+        assert next(leaders).value == b"third"
+        pool.submit(clerk.lock(name, ttl=HOUR).acquire)  # a holder without a value is no leader
+        await_waiters(clerk, name, 1)
+    assert next(leaders) is None
     clerk.close()
     assert list(leaders) == []
 
@@ -257,6 +262,28 @@ def test_permissions_in_the_manual_suffice(clerk, one_node):
         with pytest.raises(NoPermissionError, match=r"quorate\.token"):
             user.lock("report").acquire()
     assert keys_of(clerk, "report") == []
+
+
+def test_release_that_is_refused_halfway_leaves_a_lease_that_can_lapse(clerk, one_node, name):
+    with one_node.redis(1) as admin:
+        admin.execute_command("ACL SETUSER no-hdel on >secret ~* &* +@all -hdel")
+    with Clerk(one_node.servers, username="no-hdel", password="secret") as user:
+        user.lock(name, ttl=HOUR).acquire().release()
+    assert clerk.exists(f"quorate:lock:{name}:leases")
+
+
+def test_key_of_another_type_is_reported_with_the_lock(clerk, name):
+    clerk.put(f"quorate:lock:{name}:holders", "other data")
+    with pytest.raises(CommandError, match=f"the lock '{name}' cannot use its keys"):
+        clerk.lock(name).acquire()
+
+
+async def test_release_in_another_event_loop_changes_nothing(async_clerk, clerk, name):
+    async with async_clerk.lock(name, ttl=HOUR) as held:
+        with pytest.raises(RuntimeError, match="event loop"):
+            await asyncio.to_thread(asyncio.run, held.release())
+        assert held.is_held
+    assert keys_of(clerk, name) == []
 
 
 @pytest.mark.soak

@@ -170,7 +170,14 @@ def test_leader_has_its_value_until_its_lease_ends(locks):
 
 
 @pytest.mark.parametrize(
-    "arguments", [("take", "c:1"), ("try", "c"), ("try", "c:1", 0), ("try", "c:1", 1000, "x")]
+    "arguments",
+    [
+        ("take", "c:1"),
+        ("try", "c"),
+        ("release", "limit"),
+        ("try", "c:1", 0),
+        ("try", "c:1", 1, "x"),
+    ],
 )
 def test_bad_arguments_change_nothing(locks, arguments):
     assert locks.call(*arguments).text.startswith("expected acquire")

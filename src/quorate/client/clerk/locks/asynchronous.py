@@ -34,6 +34,8 @@ class AsyncHeldLock(BaseHeldLock):
 
         If it is cancelled, the release goes on in the background.
         """
+        if _running_loop() is not self._loop:  # else it would count as released, and stay held
+            raise RuntimeError(f"{self._contender.terms} belongs to another event loop")
         was_held = self._begin_release()
         self._keeper.release(self._contender)
         if was_held:

@@ -1,1 +1,1 @@
-"""The decisions behind locks, elections and change feeds, without any I/O."""
+"""The decisions behind locks, semaphores and elections, without any I/O."""

@@ -144,6 +144,12 @@ def _error(terms: LockTerms, reply: ErrorReply) -> ClerkError:
         return ScriptMissingError(str(reply))
     if reply.code == "LIMIT":
         return CommandError(f"{terms} needs one limit in all programs: {text}")
+    if reply.code == "WRONGTYPE":
+        keys = lock_key(terms.name, b"*").decode(errors="backslashreplace")
+        return CommandError(
+            f"{terms} cannot use its keys: {keys} or {NAMES_KEY.decode()} holds other data; "
+            "delete or rename that key"
+        )
     if "ACL failure in script" in text:
         return NoPermissionError(f'{terms}: {text}. "Locks" in the manual lists the permissions')
     if "Unknown Redis command" in text:
