@@ -272,6 +272,17 @@ def test_release_reports_a_lock_that_was_gone(server, ann, holder):
     assert isinstance(failure_of(ann), LockLostError)
 
 
+def test_repeated_release_reports_no_loss(server, ann, holder):
+    ann.keeper.release(holder, ann.now)
+    call = ann.take_call()
+    ann.execute(call)
+    ann.keeper.answered(call, OutcomeUnknownError(), ann.now)
+    server.now_ms += 500
+    ann.keeper.wake(ann.now)
+    ann.settle()
+    assert ann.take_events() == [Released(holder)]
+
+
 def test_release_goes_on_after_the_program_has_stopped_waiting(server, ann, holder):
     ann.keeper.release(holder, ann.now)
     server.now_ms += 5000

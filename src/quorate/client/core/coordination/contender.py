@@ -95,6 +95,7 @@ class Contender(msgspec.Struct, eq=False):
         last_failure: why its last call has failed; empty if it has not.
         tries_once: whether it does not queue.
         may_have_joined: whether one of its calls may have been executed.
+        may_have_left: whether a release may have been executed.
         is_calling: whether a call is in progress. It has one at a time, so they keep their order.
         next_call_at: when its next call is due.
         give_up_at: when it stops waiting, or stops trying to leave; None for never.
@@ -111,6 +112,7 @@ class Contender(msgspec.Struct, eq=False):
     last_failure: str = ""
     tries_once: bool = False
     may_have_joined: bool = False
+    may_have_left: bool = False
     is_calling: bool = False
     next_call_at: int = 0
     give_up_at: int | None = None

@@ -261,8 +261,8 @@ class LeaseKeeper:
             elif contender.state in {ContenderState.JOINING, ContenderState.WAITING}:
                 self._waiter_answered(call, result, now)
         else:
-            # A lease that still lasts can have ended only by a flush or a restore.
-            is_gone = not result and now < contender.expires_at
+            # A lease that still lasts can have ended only by a release, a flush or a restore.
+            is_gone = not result and not contender.may_have_left and now < contender.expires_at
             self._end(contender, contender.lost_error(GONE) if is_gone else None)
         self._advance(contender, now)
 
@@ -301,6 +301,7 @@ class LeaseKeeper:
         contender.last_failure = str(error)
         contender.next_call_at = now + contender.terms.ttl_us // RETRIES_PER_LEASE
         if call.action is LockAction.RELEASE:
+            contender.may_have_left |= not isinstance(error, NotExecutedError)
             if is_refusal or self._is_closed:
                 self._end(contender, error)
         elif contender.state is ContenderState.LEAVING:
