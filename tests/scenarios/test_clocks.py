@@ -91,4 +91,7 @@ def test_no_module_reads_the_wall_clock():
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),
+        # Leases count on CLOCK_BOOTTIME, which is monotonic.
+        ("client/clerk/locks/clock.py", "clock_gettime_ns"),
+        *{("cli/coordination/linux.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},
     }

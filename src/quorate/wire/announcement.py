@@ -62,7 +62,7 @@ def describe_rules(level: int, draft: int) -> str:
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a node that announces none."""
 
-LEVELS = Levels(1, 7, draft=5)
+LEVELS = Levels(1, 7, draft=6)
 """The levels of this release. Raise `draft` with each change of what an entry does at level 7."""
 
 PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)

@@ -76,7 +76,8 @@ def test_categories_and_commands_of_quorate(both, admin):
         user.ours("AUTH", "u", "any")
         for command in COMMANDS:
             if command.group == "quorate" and Trait.NO_RULE not in command.traits:
-                arguments = ["1"] * (abs(command.syntax.arity) - 1)
+                word = "1" if command.subcommands is None else "LIST"
+                arguments = [word] * (abs(command.syntax.arity) - 1)
                 assert user.ours(command.name, *arguments).startswith("NOPERM")
 
 
