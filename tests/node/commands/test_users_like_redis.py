@@ -75,9 +75,10 @@ def test_categories_and_commands_of_quorate(both, admin):
     with both() as user:
         user.ours("AUTH", "u", "any")
         for command in COMMANDS:
+            if command.name == "quorate.feed":  # it works on streams, and has their categories
+                continue
             if command.group == "quorate" and Trait.NO_RULE not in command.traits:
-                word = "1" if command.subcommands is None else "LIST"
-                arguments = [word] * (abs(command.syntax.arity) - 1)
+                arguments = ["1"] * (abs(command.syntax.arity) - 1)
                 assert user.ours(command.name, *arguments).startswith("NOPERM")
 
 
