@@ -11,10 +11,14 @@ server in use, is killed or cut off from the other two for 4 s. The rows run at 
     redis        redis-py's `Lock` on Redis with Sentinel. It has no token, so nothing is refused.
     redis-incr   that lock, with a token from `INCR`
 
-Redis has its safest settings (`harness/jobs/servers.py`). A write is stale if the resource has
-already accepted one of a later holder; `harness/fencing/verdict.py` defines all figures without
-trusting the tokens. The exit status is 1 if Quorate breaks a promise, or if the run was too short
-to produce a stale write. The logs and all writes stay in the directory, `build/run/fencing`.
+Redis has its safest settings (`harness/jobs/servers.py`). Its clients send no `WAIT`, as redis-py's
+lock sends none; that would make a lost lock or token rarer. Redlock is not measured. Any lock
+without a token lets a paused holder write, so `redis-incr` is the row to compare with Quorate's.
+
+A write is stale if the resource has already accepted one of a later holder;
+`harness/fencing/verdict.py` defines all figures without trusting the tokens. The exit status is 1
+if Quorate breaks a promise, or if the run was too short to produce a stale write. The logs and all
+writes stay in the directory, `build/run/fencing`.
 """
 
 import argparse

@@ -6,7 +6,8 @@ Each contender has a connection of its own, and the connections are spread over 
 acquires the lock, releases it at once, and joins the queue again. Only grants to another contender
 than the last holder count. The load generator is the client of both systems, so neither pays for
 Python: it calls the Clerk's script on Quorate, and `Lock` and `Unlock` on etcd. Leases are taken
-for ten minutes, and never renewed.
+for ten minutes, and never renewed. The script is sent without a Clerk's session, so these are the
+rates of the servers, not those of `Clerk.lock`.
 
 A lock that is released at once cannot be seen to have two holders. So each row begins with a turn
 in which a holder keeps the lock for 10 ms, and any other grant in that time is an error.

@@ -4,7 +4,9 @@
 
 Each watcher has a connection of its own, and the connections are spread over three nodes. On
 Quorate it reads a feed with `XREAD BLOCK`, and on etcd it has a watch on a prefix. The load
-generator is the client of both. It fails if a watcher misses a write or gets one too many.
+generator is the client of both. It fails unless each watcher gets a message for each write, and it
+checks only the size of the value. Watchers that share a connection, as etcd allows, are not
+measured.
 
 A reader of a feed sends a new call after each reply, which etcd's watchers need not do. A write
 after a pause finds all readers waiting again. Without the pause, the next write follows as soon as

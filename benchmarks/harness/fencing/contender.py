@@ -2,8 +2,8 @@
 
     python -m benchmarks.harness.fencing.contender KIND NUMBER SOCKET SERVER ...
 
-It is as careful as a program can be: before each piece of work it checks that it still holds the
-lock. A pause between that check and the write still makes the write stale.
+Before each piece of work it checks that it still holds the lock. A pause between that check and the
+write still makes the write stale.
 """
 
 import contextlib
