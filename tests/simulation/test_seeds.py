@@ -99,13 +99,13 @@ def test_random_runs_with_queues_pass(seeds):
         assert counts[f"queues: {name}"] >= len(seeds), name
 
 
-@batches(range(5, 6), size=10, first=11, last=100)
+@batches(range(4, 5), size=10, first=11, last=100)
 def test_random_runs_with_coordination_pass(seeds):
     options = {"seconds": 3, "tempo": 3, "upgrade": False, "coordination": True}
     counts = run_all(draw_options(seed, **options) for seed in seeds)
     of_locks = ("grants after a wait", "fenced writes", "fenced writes refused", "leaders observed")
     of_feeds = ("changes read", "listings", "mirrors updated", "changes consumed")
-    for name in (*of_locks, *of_feeds, "clients killed", "clients paused"):
+    for name in (*of_locks, *of_feeds, "releases", "clients killed", "clients paused"):
         assert counts[f"coordination: {name}"] >= len(seeds), name
 
 

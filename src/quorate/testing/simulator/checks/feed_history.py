@@ -87,6 +87,10 @@ class FeedHistory:
             final: the data at the end.
         """
         self._check_complete(changes, final)
+        records: list[RecordedReader | RecordedListing] = [*self.readers, *self.listings]
+        for record in records:
+            if record.position > len(changes):
+                raise HistoryError(f"{record} is beyond the end of the feed, {len(changes)}")
         for reader in self.readers:
             self._check_reader(reader, changes)
         for name, prefix, position, values in self.listings:

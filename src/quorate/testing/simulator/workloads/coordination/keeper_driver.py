@@ -1,4 +1,4 @@
-"""The driver of a simulated `LeaseKeeper`. It is the twin of `client.locks.driver`."""
+"""The driver of a simulated `LeaseKeeper`. It is the twin of `client.clerk.locks.driver`."""
 
 from collections.abc import Callable
 from functools import partial
@@ -9,7 +9,7 @@ from quorate.client.core.coordination.scripts import Standing
 from quorate.client.core.errors import ClerkError
 from quorate.testing.simulator.workloads.coordination.clerk import SimulatedClerk
 
-LockResult = Standing | bool | ClerkError
+LockResult = Standing | int | ClerkError
 
 
 class SimulatedKeeper:

@@ -20,6 +20,7 @@ from quorate.client.core.coordination.keeper import (
 from quorate.client.core.coordination.scripts import (
     GONE,
     ElectedLeader,
+    LockAction,
     Standing,
     leader_channel,
     read_leader,
@@ -194,7 +195,7 @@ class _LockProcess:
             self._run.counts["fenced writes in conflict"] += 1
 
     def _note_result(self, lock_call: LockCall, result: LockResult) -> None:
-        """Notes a waiter's arrival in the queue. After its lease it may have arrived again."""
+        """Notes a release, or an arrival in the queue. A waiter arrives again after its lease."""
         contender = lock_call.contender
         attempt = self._attempts[contender]
         self._process.after(0, partial(self._locks.check_believers, attempt.history))
@@ -205,7 +206,8 @@ class _LockProcess:
             self._run.counts["waiters past their lease"] += is_late
             if self._run.options.has_good_clocks:
                 attempt.claim.queued = self._run.now
-        if result is True:
+        if lock_call.action is LockAction.RELEASE and not isinstance(result, ClerkError):
+            self._run.counts["releases"] += 1
             attempt.claim.released = self._run.now
 
     def _note_event(self, event: LockEvent) -> None:

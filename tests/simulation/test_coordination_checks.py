@@ -1,0 +1,65 @@
+"""The checks of locks and feeds that no planted bug triggers can fail too."""
+
+import pytest
+
+from quorate.testing.simulator.checks.feed_history import (
+    FeedHistory,
+    RecordedChange,
+    RecordedListing,
+    RecordedReader,
+    TrueChange,
+)
+from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
+from quorate.testing.simulator.checks.numbered_write import NumberedWrite
+from quorate.testing.simulator.errors import HistoryError
+
+
+def history_of(places, *claims):
+    """Claim number `n` makes the writes `n` and `n + 10`, without a reply, at time 100."""
+    history = LockHistory("lock", places)
+    for number, claim in enumerate(claims, 1):
+        history.grant(claim, lambda: False)
+        history.add_write(NumberedWrite(number, 100), claim)
+        history.add_write(NumberedWrite(number + 10, 100), claim)
+    return history
+
+
+def test_token_that_falls():
+    first = RecordedClaim("a", begun=1, granted=2, token=8)
+    second = RecordedClaim("b", begun=3, granted=4, token=7)
+    with pytest.raises(HistoryError, match="does not grow"):
+        history_of(1, first, second).check([])
+
+
+def test_more_writers_than_places():
+    history = history_of(2, *(RecordedClaim(f"{n}", begun=1, token=n) for n in (1, 2, 3)))
+    history.check([1, 2, 11, 3, 12, 13])
+    with pytest.raises(HistoryError, match="has written with a lost lock"):
+        history.check([1, 2, 3, 11, 12, 13])
+
+
+def test_write_after_the_release_of_a_semaphore():
+    with pytest.raises(HistoryError, match="has committed with a lost lock"):
+        history_of(2, RecordedClaim("a", begun=1, token=1, released=99)).check([1])
+
+
+def check_feed(*, readers=(), listings=()):
+    """The feed has three deletions, and keeps two."""
+    history = FeedHistory(max_length=2)
+    history.readers += readers
+    history.listings += listings
+    changes = [TrueChange(RecordedChange(n, b"k", "del", None), b"k", None, n) for n in (1, 2, 3)]
+    history.check(changes, {})
+
+
+def test_position_that_is_not_too_old():
+    check_feed(readers=[RecordedReader("reader", b"", 0, 0, too_old_at=3)])
+    with pytest.raises(HistoryError, match="is too old, but"):
+        check_feed(readers=[RecordedReader("reader", b"", 1, 1, too_old_at=3)])
+
+
+def test_position_beyond_the_end():
+    with pytest.raises(HistoryError, match="beyond the end"):
+        check_feed(readers=[RecordedReader("reader", b"", 3, 4)])
+    with pytest.raises(HistoryError, match="beyond the end"):
+        check_feed(listings=[RecordedListing("mirror", b"", 4, {})])
