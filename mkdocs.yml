@@ -49,7 +49,9 @@ nav:
       - Locks and feeds in the shell: develop/shell-scripts.md
       - Recipes: develop/recipes.md
       - Testing your program: develop/testing.md
-      - Embedding: develop/embedding.md
+      - Embedding:
+          - Your own class: develop/embedding/index.md
+          - Raft alone: develop/embedding/raft.md
       - Programs:
           - Celery: develop/programs/celery.md
           - RQ: develop/programs/rq.md

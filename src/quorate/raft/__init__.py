@@ -1,6 +1,6 @@
 """The Raft algorithm without I/O, for programs that bring their own network and disk.
 
-docs/reference/python.md describes the loop that drives a `Raft`.
+docs/develop/embedding/raft.md describes the loop that drives a `Raft`.
 """
 
 from quorate.raft.configuration import (

@@ -1,4 +1,4 @@
-"""Replicated state machines. docs/develop/embedding.md explains how to run your own."""
+"""Replicated state machines. docs/develop/embedding/index.md explains how to run your own."""
 
 from quorate.replica.simple_machine import SimpleMachine
 from quorate.replica.state_machine import SECTION_BYTES, StateMachine
