@@ -26,6 +26,8 @@ from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
 from quorate.node.listeners import Listeners
+from quorate.node.local.calls import LocalCalls
+from quorate.node.local.commands import LocalCommands
 from quorate.node.messages.broker import Broker
 from quorate.node.monitoring.meter import Meter
 from quorate.node.open_connections import OpenConnections
@@ -72,6 +74,7 @@ class Gateway:
         timer: SliceTimer | None = None,
     ) -> None:
         self._replica = replica
+        self._own_session = own_session
         self._node = node
         self.meter: Meter = node.meter
         self._traffic = node.meter.client_traffic
@@ -236,6 +239,11 @@ class Gateway:
         connection = self._connections[connection_id]
         self._pending.begin_chunk()
         self._pending.add(connection, request, size=size, now=now)
+
+    def new_local_calls(self) -> LocalCalls:
+        """Returns the part that takes the calls of a program in which this node is embedded."""
+        commands = LocalCommands(self._own_session, self._pending.no_client(), self._limits)
+        return LocalCalls(self._replica, commands)
 
     def write_first(self, command: bytes, now: int) -> ReplySlot:
         """Handles a write of the node itself, ahead of the writes that wait to be submitted."""

@@ -74,6 +74,7 @@ class Node:
     Attributes:
         replica: this node's copy of the table, and Raft.
         gateway: the connections of clients.
+        local: the calls of the program in which the node is embedded; None on a server.
         members: changes the members of the cluster.
         level: raises the level of the cluster.
         comparer: compares its replica with the others.
@@ -169,6 +170,7 @@ class Node:
             timer,
         )
         self.gateway.level = self.level.for_clients
+        self.local = None if service is TABLE else self.gateway.new_local_calls()
         self._default_limit = DefaultLimit(
             self.raft,
             self.gateway,
@@ -286,6 +288,8 @@ class Node:
             return now
         due = earliest(self.replica.deadline(), self.gateway.deadline(now))
         due = earliest(due, self._watch.deadline)
+        if self.local is not None:
+            due = earliest(due, self.local.deadline(now))
         if self._cache.is_active:
             due = earliest(due, self._cache.deadline)
         if self._hopeless_at is None or self.gateway.is_idle:
@@ -300,7 +304,7 @@ class Node:
             submits: whether to submit the operations of clients; if not, they wait for the next
                 call.
         """
-        replica, gateway = self.replica, self.gateway
+        replica, gateway, local = self.replica, self.gateway, self.local
         clients = GatewayReady()
         replica.jobs.begin_turn(now)
         self._deliver_events(clients, now)  # of a resumed entry, or a restored snapshot
@@ -318,6 +322,8 @@ class Node:
             if reports:
                 if self._watch.is_probing:
                     reports = self._watch.take_reports(reports, now)
+                if local is not None:
+                    reports = local.take_reports(reports, now)
                 gateway.take_reports(reports, now)
             is_due = now >= self._watch.check_at or self.raft.leader is None
             has_probe = is_due and self._check_serving(now)
@@ -328,15 +334,18 @@ class Node:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
             if self._cache.is_active:
                 self._cache.advance(now)
+            can_submit, refusal = submits and self._has_leader and replica.has_room, self._refusal()
             has_reads = has_probe | gateway.advance(
                 clients,
                 now,
-                can_submit=submits and self._has_leader and replica.has_room,
+                can_submit=can_submit,
                 ends_batch=submits,
-                refusal=self._refusal(),
+                refusal=refusal,
                 finishes_begun=self._serving.was_removed and self._finishes_begun,
                 is_hopeless=self._check_hopeless(now),
             )
+            if local is not None:
+                has_reads |= local.advance(now, can_submit=can_submit, refusal=refusal)
             if not (has_reads or replica.has_proposals or replica.has_outcomes):
                 break
             replica.propose(now)
@@ -353,7 +362,8 @@ class Node:
         if self.gateway.listeners.trackers.is_used:
             self._deliver_events(clients, now)  # of the reads that were just answered
         self.gateway.end_turn(clients, now)
-        self.replica.want_commits(is_wanted=self.gateway.listeners.wants_commits(now))
+        is_watched = self.local is not None and self.local.wants_commits
+        self.replica.want_commits(is_wanted=is_watched or self.gateway.listeners.wants_commits(now))
         self.meter.count_refusals(now)
         if self.raft.leader is not None:
             self.meter.note_leader(self.raft.current_term)

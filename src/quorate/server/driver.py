@@ -102,6 +102,9 @@ class Driver:
         save_quarantine: marks the data directory.
         on_healing: called when an operator has ordered the node to begin again without data.
         tls: secures the commands that are relayed to other members.
+
+    Attributes:
+        after_turn: set by the program in which the node is embedded, to collect its results.
     """
 
     def __init__(  # noqa: PLR0913 - keywords
@@ -119,6 +122,7 @@ class Driver:
         on_healing: Callable[[], None] | None = None,
         tls: NodeTls | None = None,
     ) -> None:
+        self.after_turn: Callable[[], None] | None = None
         self._node = node
         self._replica = node.replica
         self._meter = node.meter
@@ -326,6 +330,10 @@ class Driver:
 
     # ------------------------------------------------------------------ the turn
 
+    def calls_changed(self) -> None:
+        """Schedules a turn, because the program has added or withdrawn calls (`Node.local`)."""
+        self._schedule_turn()
+
     def _client_sent(self) -> None:
         self._batcher.data_arrived()
         self._postponer.data_arrived()
@@ -410,6 +418,8 @@ class Driver:
             self._on_healing()
         self._postponer.turn_ended(began_at, now, awaits_commits=self._replica.awaits_commits)
         self._set_timer(now)
+        if self.after_turn is not None:
+            self.after_turn()
         if self._awaited is not None and self._awaited[0]():
             future, self._awaited = self._awaited[1], None
             if not future.done():

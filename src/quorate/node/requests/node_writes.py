@@ -15,7 +15,7 @@ from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import decode_reply
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.requests.own_session import OwnSession
+from quorate.node.requests.own_session import OwnSession, SessionUse
 from quorate.node.requests.records import PendingWrite
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.resp_reply import RespVersion
@@ -50,7 +50,7 @@ class NodeWrites:
     """
 
     def __init__(self, first_session: OwnSession, no_client: Connection) -> None:
-        self.session = first_session.sibling(_unchanged)
+        self.session = first_session.sibling(SessionUse.NODE_WRITES, _unchanged)
         self.unanswered: dict[ReplySlot, OnReply] = {}
         self._no_client = no_client
 

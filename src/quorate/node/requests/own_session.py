@@ -11,6 +11,7 @@ settled too, the next submission acknowledges it (`acked`): from then on it cann
 more. Before that, repeating earlier writes may still execute it, in its place.
 """
 
+import enum
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -35,7 +36,13 @@ from quorate.wire.resp_reply import RespVersion
 _MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
-_SIBLING_BIT = 1 << 62
+
+
+class SessionUse(enum.Enum):
+    """What a further session of a node is for. The value tells its owner from that of the first."""
+
+    NODE_WRITES = 1 << 62
+    PROGRAM = 1 << 61
 
 
 EncodeReply = Callable[[bytes, RespVersion], bytes]
@@ -94,10 +101,10 @@ class OwnSession:
         """The id of the session; None if it is not open."""
         return self._session
 
-    def sibling(self, encode_reply: EncodeReply) -> "OwnSession":
-        """Returns a second session of this node, with an owner of its own."""
+    def sibling(self, use: SessionUse, encode_reply: EncodeReply) -> "OwnSession":
+        """Returns a further session of this node, with an owner of its own."""
         other = OwnSession(NodeId(0), 0, self._limits, encode_reply=encode_reply)
-        other._owner = self._owner ^ _SIBLING_BIT
+        other._owner = self._owner ^ int(use.value)
         other._incarnation = self._incarnation
         return other
 

@@ -90,7 +90,7 @@ class PendingRequests:
         self._own_session = own_session
         self._limits = limits
         self._memory = memory
-        self.node_writes = NodeWrites(own_session, self._no_client())
+        self.node_writes = NodeWrites(own_session, self.no_client())
         self._operations = SessionOperations(limits)
         self._relays = Relays()
         self._reads_with_writes = ReadsWithWrites(limits, replica)
@@ -155,13 +155,14 @@ class PendingRequests:
 
     def add_own(self, command: bytes, now: int) -> ReplySlot:
         """Begins a write of the node itself, as if from a client that has disconnected."""
-        return self.add(self._no_client(), Write(command), size=0, now=now)
+        return self.add(self.no_client(), Write(command), size=0, now=now)
 
     def _new_ticket(self) -> int:
         self._last_ticket += 1
         return self._last_ticket
 
-    def _no_client(self) -> Connection:
+    def no_client(self) -> Connection:
+        """Returns a closed connection, for writes that come from no client."""
         connection = Connection(NO_CLIENT, self._limits, self._memory, Answers(), {})
         connection.is_gone = True
         return connection

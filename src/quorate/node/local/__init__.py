@@ -1,0 +1,1 @@
+"""The calls of the program in which a node is embedded."""

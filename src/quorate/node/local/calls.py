@@ -1,0 +1,197 @@
+"""The calls of the program in which a node is embedded, without I/O.
+
+A call needs no connection, and has no timeout of its own: it waits for a leader, and is repeated
+until its outcome is known or the driver withdraws it. Real and simulated nodes both use this.
+
+Calls take effect in the order in which they were added. The session keeps the order of commands.
+A query has two ways to its answer, and takes the quicker one:
+
+1. When all earlier commands are answered, it asks for a read index (Raft §6.4).
+2. If a command follows, it is answered right before this node applies that command.
+
+So a query sees the earlier commands, and holds up no later one. It sees a later one only if a
+snapshot has brought that command to this node.
+"""
+
+from collections import OrderedDict
+from typing import Any, Final
+
+from quorate.node.local.call import CallEnding, LocalCall
+from quorate.node.local.commands import LocalCommands
+from quorate.node.requests.records import SubmittedWrites
+from quorate.replica.outcomes import ReadAnswered, ReadReady, Report
+from quorate.replica.replica import Replica
+
+MAX_QUERIES_PER_TURN: Final = 256
+"""Further queries are answered in the next turn, so that the node keeps serving its peers."""
+
+
+class LocalCalls:
+    """The unanswered calls of a program. Add calls, run a turn of the node, and `take_finished`.
+
+    Its tickets at the replica are negative, and those of the gateway are positive.
+
+    Attributes:
+        wants_commits: set by the driver while the program waits for changes of the state. A
+            follower then learns of each commit at once.
+    """
+
+    def __init__(self, replica: Replica[Any, Any], commands: LocalCommands) -> None:
+        self.wants_commits = False
+        self._replica = replica
+        self._commands = commands
+        self._last_number = 0
+        self._can_submit = False
+        self._finished: list[LocalCall] = []
+        # All unanswered queries by number, and those of them that are at each stage.
+        self._queries: OrderedDict[int, LocalCall] = OrderedDict()
+        self._behind_commands: OrderedDict[int, None] = OrderedDict()
+        self._before_no_command: OrderedDict[int, None] = OrderedDict()
+        self._confirmed: OrderedDict[int, None] = OrderedDict()
+
+    # ------------------------------------------------------------------ the driver
+
+    def add(self, call: LocalCall) -> None:
+        """Queues a call behind all others."""
+        call.number = number = self._next_number()
+        if call.command is not None:
+            self._commands.add(call)
+        else:
+            self._queries[number] = call
+            self._behind_commands[number] = self._before_no_command[number] = None
+
+    def withdraw(self, call: LocalCall) -> None:
+        """Ends a call for which its caller waits no longer, unless it has ended.
+
+        A command that was sent ends as `UNKNOWN`. The node keeps repeating it, so that every later
+        call finds its outcome decided. `take_finished` does not return a withdrawn call.
+        """
+        if call.ending is not None:
+            return
+        if call.command is None:
+            self._forget_query(call.number)
+            self._replica.cancel_read(-call.number)
+            call.ending = CallEnding.NOT_EXECUTED
+        elif self._commands.withdraw(call):
+            call.ending = CallEnding.NOT_EXECUTED
+        else:
+            call.ending = CallEnding.UNKNOWN
+
+    def end_all(self, refusal: str = "") -> None:
+        """Ends all calls, because the node has stopped or, with a `refusal`, cannot serve."""
+        ended = [(call, False) for call in self._queries.values()]
+        for call, _ in ended:
+            self._forget_query(call.number)
+            self._replica.cancel_read(-call.number)
+        ended += self._commands.abandon_all()
+        for call, was_sent in sorted(ended, key=lambda each: each[0].number):
+            call.refusal = refusal
+            self._finish(call, CallEnding.UNKNOWN if was_sent else CallEnding.NOT_EXECUTED, None)
+
+    def take_finished(self) -> list[LocalCall]:
+        """Returns the calls that have ended since the last call."""
+        finished, self._finished = self._finished, []
+        return finished
+
+    @property
+    def oldest_number(self) -> int | None:
+        """The number of the first call without an outcome; None if there is none."""
+        command, query = self._commands.oldest, next(iter(self._queries), None)
+        if command is None:
+            return query
+        return command.number if query is None else min(command.number, query)
+
+    # ------------------------------------------------------------------ the node's turn
+
+    def take_reports(self, reports: list[Report], now: int) -> list[Report]:
+        """Handles the replica's reports on these calls; returns the other reports."""
+        for report in reports:
+            if report.ticket >= 0:
+                continue
+            number = -report.ticket
+            if isinstance(report, ReadReady):
+                if number in self._queries:
+                    self._confirmed[number] = None
+            elif isinstance(report, ReadAnswered):
+                if number in self._queries:
+                    self._answer(number, report.result)
+            else:
+                for call, ending, reply in self._commands.take_outcome(report, now):
+                    self._finish(call, ending, reply)
+        return [report for report in reports if report.ticket >= 0]
+
+    def advance(self, now: int, *, can_submit: bool, refusal: bytes | None) -> bool:
+        """Answers queries, and gives the replica what is new or has to be repeated.
+
+        Args:
+            now: the present time.
+            can_submit: whether there is a leader for commands.
+            refusal: the error with which the node answers all clients while it cannot serve.
+
+        Returns:
+            Whether the replica got new reads.
+        """
+        self._can_submit = can_submit
+        if refusal is not None:
+            self.end_all(refusal.decode().partition(" ")[2].rstrip())
+            return False
+        if self._confirmed and not self._replica.jobs.is_busy:
+            for _ in range(min(len(self._confirmed), MAX_QUERIES_PER_TURN)):
+                number = next(iter(self._confirmed))
+                self._answer(number, self._replica.query(self._queries[number].query))
+        if can_submit:
+            self._submit_commands(now)
+        return bool(self._behind_commands) and self._request_read_indexes()
+
+    def deadline(self, now: int) -> int | None:
+        """Returns when `advance` has something to do."""
+        if self._confirmed and not self._replica.jobs.is_busy:
+            return now
+        return self._commands.deadline(now) if self._can_submit else None
+
+    def _submit_commands(self, now: int) -> None:
+        for attempt, operation in self._commands.take_submissions(now):
+            ticket = -self._next_number()
+            self._commands.session.submitted(ticket, attempt)
+            if self._before_no_command:
+                self._put_queries_before(attempt)
+            self._replica.submit(ticket, operation)
+
+    def _put_queries_before(self, attempt: SubmittedWrites) -> None:
+        """Has each query answered before the first command that was added after it."""
+        waiting = self._before_no_command
+        for write in attempt.writes:
+            command = self._commands.call_of(write)
+            while command is not None and waiting and next(iter(waiting)) < command.number:
+                number, _ = waiting.popitem(last=False)
+                query = self._queries[number].query
+                self._replica.read_before_write(
+                    -number, query, session=attempt.session, seq=write.seq
+                )
+
+    def _request_read_indexes(self) -> bool:
+        """Passes on the queries that no unanswered command precedes."""
+        waiting, command = self._behind_commands, self._commands.oldest
+        before = len(waiting)
+        while waiting and (command is None or next(iter(waiting)) < command.number):
+            number, _ = waiting.popitem(last=False)
+            self._replica.read(-number, None)
+        return len(waiting) < before
+
+    def _next_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def _answer(self, number: int, answer: object) -> None:
+        self._finish(self._queries[number], CallEnding.ANSWERED, answer)
+        self._forget_query(number)
+
+    def _forget_query(self, number: int) -> None:
+        del self._queries[number]
+        for stage in (self._behind_commands, self._before_no_command, self._confirmed):
+            stage.pop(number, None)
+
+    def _finish(self, call: LocalCall, ending: CallEnding, result: object) -> None:
+        if call.ending is None:  # else it was withdrawn
+            call.ending, call.result = ending, result
+            self._finished.append(call)
