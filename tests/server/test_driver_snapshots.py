@@ -75,8 +75,7 @@ async def test_a_full_disk_costs_only_the_snapshot(new_server, disk):
     async with new_server(snapshots=OFTEN) as server:
         disk.before_write = full_for_snapshots
         await fill(server, keys=100, size=1000)
-        assert server.warnings
-        assert all("no snapshot can be taken" in text for text in server.warnings)
+        assert server.node.status().snapshot_has_failed
         assert not snapshots(disk)
         disk.before_write = lambda: None
         await fill(server, keys=100, size=1000)

@@ -6,7 +6,7 @@ from tests.cli.fake_servers import fake_servers, member, status
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.server.errors import ClusterExistsError, StartError
-from quorate.server.founding import Inquiry
+from quorate.server.life.founding import Inquiry
 
 
 async def ask(**fields):

@@ -221,15 +221,14 @@ def full():
     raise DiskFullError("snapshot", "write to")
 
 
-async def test_a_full_disk_is_a_warning(new_store, disk):
+async def test_a_full_disk_fails_only_the_snapshot(new_store, disk):
     with Working(new_store()) as working:
         working.worker.write(part(7, b"one", last=False))
         await working.reports.get()
         disk.before_write = full
         working.worker.write(part(7, b"two", first=False))
         assert await working.reports.get() == ("failed",)
-        (warning,) = working.warnings
-        assert "no snapshot can be taken" in warning
+        assert not working.warnings  # the node has a finding for it
         disk.before_write = lambda: None
         working.worker.write(part(8, b"state"))
         assert await working.reports.get() == ("written", 8)

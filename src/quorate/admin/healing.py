@@ -3,7 +3,7 @@
 1. The command removes the member. When that is committed, the other voters have every
    committed entry, so the node's log and vote are no longer needed.
 2. It orders the node to restart. The node stops its server, moves its files into a folder,
-   and starts in the same process as with `--join` (`server.healing`).
+   and starts in the same process as with `--join` (`server.life.healing`).
 3. The command adds the node as `quorate member rejoin` does.
 
 The statuses of cluster and node show which step is next, so the command can be repeated.

@@ -8,7 +8,7 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.archiving.settings import ArchiveSettings
-from quorate.server.errors import StartError
+from quorate.server.errors import StartError, WrongDirectoryError
 from quorate.server.file_checks.next_start import NextStart
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.unix_socket import UnixSocketSettings
@@ -23,7 +23,8 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         node: the node's id.
         data_dir: the node's data directory.
-        client_address: where clients connect to it, `HOST:PORT`; empty for an embedded node.
+        client_address: where clients connect to it, `HOST:PORT`; an embedded node serves only
+            operators there, and may have none.
         peer_address: where other nodes connect to it, `HOST:PORT`.
         listen_client: where it listens for clients, each `HOST:PORT`; `client_address` if empty.
         listen_peer: where it listens for other nodes; `peer_address` if empty.
@@ -34,9 +35,9 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         initialize: the id of a new cluster, which this node helps to found if it has no data.
         join: client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data
             takes its cluster id from them.
-        rejoins: a new cluster begins only with all members, and the server ends with
-            `ClusterExistsError` whenever the cluster turns out to exist without it.
-            `cli.serve.rejoining` then joins that cluster.
+        rejoins: a new cluster begins only with all members, and a node without data has itself
+            admitted to a cluster that exists (`life.rejoining`).
+        patience_s: without `rejoins`, how long a new cluster waits for members that do not answer.
         settings: limits and timeouts.
         tls: None for plain text.
         exposure: the warning about ports that are open without protection; empty if none is.
@@ -44,6 +45,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         memory: how much the process may use; `settings` already fit into it.
         config_file: the file that options were read from; empty if there is none.
         next_start: reads the options again; None if they come from no command line.
+        is_embedded: whether the node runs inside a program. Advice then names that one's options.
     """
 
     node: NodeId
@@ -58,6 +60,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     initialize: str | None = None
     join: tuple[str, ...] = ()
     rejoins: bool = False
+    patience_s: float = 10.0
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""
@@ -65,11 +68,26 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     memory: Memory = UNKNOWN_MEMORY
     config_file: str = ""
     next_start: NextStart | None = None
+    is_embedded: bool = False
 
     @property
-    def is_embedded(self) -> bool:
-        """Whether the node runs inside a program, without a port for clients."""
-        return not self.client_address
+    def client_kind(self) -> str:
+        """What messages call `client_address`."""
+        return "admin" if self.is_embedded else "client"
+
+    @property
+    def client_sockets(self) -> tuple[str, ...]:
+        """Where the node listens for clients."""
+        return self.listen_client or tuple(filter(None, [self.client_address]))
+
+    @property
+    def peer_sockets(self) -> tuple[str, ...]:
+        """Where the node listens for other nodes."""
+        return self.listen_peer or (self.peer_address,)
+
+    def joining(self, servers: tuple[str, ...]) -> "ServerConfig":
+        """Returns a copy whose `join` begins with these client addresses."""
+        return msgspec.structs.replace(self, join=tuple(dict.fromkeys((*servers, *self.join))))
 
     def access(self, tls: NodeTls | None) -> Access:
         """Returns this node's login at other nodes, with the password that is in its file now."""
@@ -86,6 +104,13 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 def check_identity(config: ServerConfig, identity: Identity) -> None:
     """Raises `StartError` if the options contradict the data directory."""
+    is_own = (identity.node, identity.cluster_id) == (config.node, config.initialize)
+    if config.is_embedded and not is_own:
+        raise WrongDirectoryError(
+            f"{config.data_dir} belongs to node {identity.node} of cluster "
+            f"{identity.cluster_id!r}: correct node= and cluster=, or give node {config.node} of "
+            f"cluster {config.initialize!r} a directory of its own"
+        )
     if identity.node != config.node:
         raise StartError(
             f"{config.data_dir} is the data directory of node {identity.node}, not of node "

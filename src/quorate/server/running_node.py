@@ -1,8 +1,6 @@
 """Puts a node together with its store, its threads, its links to peers and its driver.
 
-A server (`server.serve`) and a program with a state machine of its own
-(`server.replicated_machine`) both start their node here. They differ in the service that the node
-replicates, and in what surrounds it.
+`life.cycle` does that for each run, in a server and inside a program.
 """
 
 import asyncio
@@ -102,17 +100,12 @@ class RunningNode:
         self.connect_address = connect_address
         self._peers = peers
         loop, rng = asyncio.get_running_loop(), random.Random(secrets.randbits(64))
-        # A server's event loop ends it at any uncaught error. A program's loop only logs the error.
-        on_error = on_failure if config.is_embedded else None
+        self._on_failure = on_failure
         with contextlib.ExitStack() as threads:
-            self._log = LogWriter(store, loop, on_failure=on_failure, on_warning=log.warning)
+            self._log = LogWriter(store, loop, on_failure=self._fail, on_warning=log.warning)
             threads.callback(self._log.close)
             self._snapshots = SnapshotWorker(
-                store.snapshots,
-                loop,
-                on_failure=on_failure,
-                on_warning=log.warning,
-                warns_of_failed_snapshots=config.is_embedded,  # a server has a finding for them
+                store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
             )
             threads.callback(self._snapshots.close)
             self.node = self._new_node(service, process, rng)
@@ -125,7 +118,7 @@ class RunningNode:
                 founding=self.node.founding,
                 given_addresses={member.id: member.peer_address for member in config.members},
                 connect_address=connect_address,
-                on_failure=on_error,
+                on_failure=self._fail,
                 tls=tls,
             )
             self.node.meter.peer_traffic = self.links.traffic
@@ -135,8 +128,8 @@ class RunningNode:
                 peers=self.links,
                 log=self._log,
                 snapshots=self._snapshots,
-                backups=None if config.is_embedded else BackupWorker(store, loop),
-                on_failure=on_error,
+                backups=BackupWorker(store, loop),
+                on_failure=self._fail,
                 save_users=store.remember_users,
                 save_quarantine=store.mark_quarantined,
                 on_healing=lambda: on_failure(HealingOrderedError(self.other_servers())),
@@ -155,8 +148,9 @@ class RunningNode:
         self.driver.start()
 
     async def stop(self) -> None:
-        """Stops the node at once, and closes its connections to other nodes."""
+        """Stops the node at once, and closes its connections to clients and other nodes."""
         self.driver.stop()
+        self.driver.clients.abort_all()
         if self.tls is not None:
             self.tls.close()
         self._peers.close()
@@ -170,6 +164,10 @@ class RunningNode:
         """Returns the client addresses of the other members."""
         others = (m for m in self.node.raft.configuration.members if m.id != self.config.node)
         return tuple(member.client_address for member in others if member.client_address)
+
+    def _fail(self, error: BaseException) -> None:
+        self.driver.stop()
+        self._on_failure(error)
 
     def _new_node(self, service: Service, process: NodeInfo, rng: random.Random) -> Node:
         config, store = self.config, self.store
@@ -197,7 +195,7 @@ class RunningNode:
             service=service,
             users=store.users,
             quarantine=store.quarantine,
-            timer=None if config.is_embedded else SliceClock(),  # a program's machine never pauses
+            timer=SliceClock(),
         )
 
     def _hello(self) -> Hello:

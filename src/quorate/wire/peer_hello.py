@@ -175,6 +175,11 @@ def is_outdated(theirs: Hello, previous: Hello | None, acknowledged: Acknowledge
     return (theirs.first_term, theirs.first_index) < (acknowledged.term, acknowledged.index)
 
 
+def reports_lost_data(text: str, node: int) -> bool:
+    """Whether a text has the reason with which all releases refuse a member's new directory."""
+    return f"node {node} has lost its data" in text
+
+
 def member_since(data_id: str, node: NodeId, membership: Membership) -> int:
     """Returns a node's `Hello.member_since`."""
     # Only a committed membership holds in later configurations too, until the member is removed.

@@ -29,7 +29,6 @@ from quorate.cli.serve.log_format import (
 )
 from quorate.cli.serve.next_start import NextStartReader
 from quorate.cli.serve.options import DEFAULT_ARCHIVE_HOLD_BYTES, ServeOptions, fitted_server_config
-from quorate.cli.serve.rejoining import run_rejoining
 from quorate.cli.serve.single_node import has_variables, prepare_single_node, with_single_defaults
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.lua.self_check import LuaDiffersError
@@ -43,7 +42,6 @@ from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig
 from quorate.server.errors import StartError
-from quorate.server.healing import run_healable
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.environment import ServerEnvironment
 from quorate.server.process.setup import make_threads_small
@@ -403,9 +401,7 @@ class _ServeCommand(click.Command):
     "started it.",
 )
 @click.pass_context
-def serve(
-    ctx: click.Context, /, *, log_format: str, rejoin: bool, stop_with_stdin: bool, **_: object
-) -> None:
+def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_: object) -> None:
     """Runs one node until SIGTERM or Ctrl-C.
 
     Without any option or variable, it runs a cluster of one node on this machine, as with --single.
@@ -429,11 +425,10 @@ def serve(
             target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
         )
         stopper.start()
-    run = run_rejoining if rejoin else run_server
     may_create = config.initialize is not None or bool(config.join)
     try:
         with naming_misplaced_data(Path(config.data_dir), log.warning, may_create=may_create):
-            run_healable(run, config, ctx.ensure_object(ServerEnvironment))
+            run_server(config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,
         CertificateError,

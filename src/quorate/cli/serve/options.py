@@ -113,6 +113,8 @@ def server_config(options: ServeOptions) -> ServerConfig:
             "each, or remove --rejoin"
         )
     join = tuple(read_addresses(options.join, "--join"))
+    if options.rejoin:
+        join = tuple(member.client_address for member in members if member.id != options.id)
     client, peer = _own_addresses(options, members)
     if client == peer:
         raise ConfigError(
@@ -144,6 +146,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
         members=members,
         initialize=options.initialize,
         join=join,
+        rejoins=options.rejoin,
         tls=tls,
         exposure=exposure,
         archive=_archive_settings(options),

@@ -100,6 +100,16 @@ class Founding:
         greeting = {node for node, hello in self._hellos.items() if hello.shows_data}
         return sorted(greeting | self._refusing_with_data)
 
+    @property
+    def client_addresses(self) -> list[str]:
+        """Where the nodes with data serve clients, by their hellos."""
+        hellos = (hello for hello in self._hellos.values() if hello.shows_data)
+        return sorted(hello.client_address for hello in hellos if hello.client_address)
+
+    def lack_client_address(self, nodes: Collection[NodeId]) -> bool:
+        """Whether each of these nodes has announced that it has no port for clients."""
+        return all(node in self._hellos and not self._hellos[node].client_address for node in nodes)
+
     def silent_members(self, now: int) -> list[NodeId]:
         """Returns the other members that do not answer."""
         answering = {self._raft.me, *self._answers(now)}

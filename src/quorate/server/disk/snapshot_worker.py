@@ -75,7 +75,6 @@ class SnapshotWorker:
         loop: the event loop on which this object is used and calls back.
         on_failure: called with a storage error. Nothing may be acknowledged after that.
         on_warning: called with a text for the operator.
-        warns_of_failed_snapshots: False for a node that reports them as a finding.
     """
 
     def __init__(
@@ -85,12 +84,10 @@ class SnapshotWorker:
         *,
         on_failure: Callable[[StorageError], None],
         on_warning: Callable[[str], None],
-        warns_of_failed_snapshots: bool = True,
     ) -> None:
         self._files = files
         self._loop = loop
         self._on_warning = on_warning
-        self._warns_of_failed_snapshots = warns_of_failed_snapshots
         self._thread = DiskThread(loop, "snapshots", on_failure=on_failure)
         self._listener: SnapshotListener
         self._restorations = 0
@@ -136,9 +133,7 @@ class SnapshotWorker:
 
     def _written(self, result: StoredSnapshot | DiskFullError | None) -> None:
         if isinstance(result, DiskFullError):
-            if self._warns_of_failed_snapshots:
-                self._on_warning(f"no snapshot can be taken: {result}")
-            self._listener.part_failed()
+            self._listener.part_failed()  # the node reports it as a finding
         else:
             self._listener.part_written(result)
 

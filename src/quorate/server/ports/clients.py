@@ -163,6 +163,11 @@ class Clients:
         self._unfinished.discard(connection)
         self._on_event()  # its memory may serve other clients
 
+    def abort_all(self) -> None:
+        """Ends all connections, because the node has stopped. Its event loop may go on."""
+        for client in list(self._clients.values()):
+            client.abort()
+
     def _forget(self, connection: int) -> None:
         self._output.forget(connection)
         self._paused.pop(connection, None)

@@ -37,3 +37,6 @@ class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
 
     open_disk: OpenDisk = DirectoryDisk
     connect_address: Callable[[NodeId, str], str] = _unchanged
+
+
+REAL_ENVIRONMENT = ServerEnvironment()

@@ -7,13 +7,11 @@ import threading
 from collections.abc import Iterator
 
 from quorate.node.findings.catalogue import FINDINGS
-from quorate.node.findings.cluster import RESTART_S
 from quorate.node.findings.definition import Occurrence
 from quorate.node.findings.disk import HANG_S
 from quorate.node.findings.tracker import FindingChange
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.node import Node
-from quorate.raft.server_state import ServerState
 from quorate.server.process.setup import running_tasks
 
 CHECK_PERIOD_S = 1.0
@@ -85,18 +83,3 @@ class _StallWatch:
                 if periods >= _STALLED_PERIODS:
                     _log_change(FindingChange(finding, has_ended=True))
                 before, periods = present, 0
-
-
-async def warn_without_leader(raft: ServerState, period_s: float = CHECK_PERIOD_S) -> None:
-    """Replaces the finding `no-leader` on an embedded node, which has no status."""
-    misses = 0
-    while True:
-        await asyncio.sleep(period_s)
-        misses = misses + 1 if raft.leader is None else 0
-        if misses == RESTART_S:
-            log.warning(
-                "node %d has heard no leader for %g s: a majority of the members has to run and to "
-                "reach each other",
-                raft.me,
-                misses * period_s,
-            )

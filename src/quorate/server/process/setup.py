@@ -132,28 +132,34 @@ def fit_open_files(
     return msgspec.structs.replace(settings, limits=limits)
 
 
-def limit_garbage_collection() -> None:
+@contextlib.contextmanager
+def limited_garbage_collection() -> Iterator[None]:
     """Makes the cyclic garbage collector run rarely, and skip all objects that exist now.
 
     Commands create no reference cycles, so the collector would only cause pauses.
     """
+    gc.unfreeze()  # frees the old data of a healed node: two copies may not fit into memory
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 10_000)
-    _age_new_data(resident_bytes())
+    with running_tasks(_age_new_data()):
+        yield
 
 
-def _age_new_data(before: int) -> None:
+async def _age_new_data() -> None:
     """Moves new objects to the oldest generation whenever memory has grown a little.
 
     The collector's own thresholds count containers, not their contents. A few thousand containers
     can hold millions of members, and scanning them all at once took 60 ms.
     """
-    present = resident_bytes()
-    if present >= before + _AGED_AFTER_BYTES:
-        gc.collect(1)
-        before = present
-    asyncio.get_running_loop().call_later(_AGING_PERIOD_S, _age_new_data, min(before, present))
+    before = resident_bytes()
+    while True:
+        await asyncio.sleep(_AGING_PERIOD_S)
+        present = resident_bytes()
+        if present >= before + _AGED_AFTER_BYTES:
+            gc.collect(1)
+            before = present
+        before = min(before, present)
 
 
 def make_threads_small() -> None:

@@ -1,4 +1,4 @@
-"""Whether a server has to stop: at a signal, or because of a failure."""
+"""Whether a node has to stop: on request, or because of a failure."""
 
 import asyncio
 import logging
@@ -15,7 +15,7 @@ class StopRequest:
 
     Attributes:
         failure: the first fatal error.
-        is_signalled: whether a signal has asked for the stop.
+        is_signalled: whether a signal, or the program around the node, has asked for the stop.
     """
 
     def __init__(self) -> None:
@@ -37,6 +37,17 @@ class StopRequest:
             self.failure = error
         self._is_requested.set()
         self._is_urgent.set()
+
+    def forget_failure(self) -> None:
+        """Lets the next run begin, after a failure that has asked for one."""
+        self.failure = None
+        self._is_requested.clear()
+        self._is_urgent.clear()
+
+    @property
+    def is_requested(self) -> bool:
+        """Whether the current run has to stop."""
+        return self._is_requested.is_set()
 
     def handle_loop_error(self, _loop: object, context: dict[str, object]) -> None:
         """Stops the server if an uncaught error is fatal; the event loop's exception handler."""

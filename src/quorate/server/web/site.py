@@ -8,6 +8,8 @@ from importlib.resources import files
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.process.setup import running_tasks
+from quorate.server.process.stop import StopRequest
 from quorate.server.running_node import RunningNode
 from quorate.server.web import backup, coordination, key_changes, keys, operations, views
 from quorate.server.web.admission import (
@@ -74,13 +76,22 @@ class Site:
         }
 
     @contextlib.contextmanager
-    def serving(self, running: RunningNode) -> Iterator[None]:
-        """Passes requests to the node. After the context is left, the node counts as stopping."""
+    def serving(self, running: RunningNode, stop: StopRequest) -> Iterator[None]:
+        """Passes requests to the node, until it is asked to stop or the context is left."""
+
+        def detach() -> None:
+            self._running, self._absence = None, "the node is stopping"
+
+        async def detach_at_stop() -> None:
+            await stop.wait()
+            detach()
+
         self._running = running
         try:
-            yield
+            with running_tasks(detach_at_stop()):
+                yield
         finally:
-            self._running, self._absence = None, "the node is stopping"
+            detach()
 
     async def answer(self, request: HttpRequest, resources: contextlib.ExitStack) -> HttpResponse:
         """Answers a request or raises `HttpError`; the port's `RequestHandler`."""

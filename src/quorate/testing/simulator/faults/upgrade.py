@@ -125,7 +125,7 @@ class Upgrade:
             self._let_clocks_lie()
 
     def _set_clocks_back(self) -> None:
-        """Sets all clocks back, and lets the nodes read them as `server.clock_exchange` does."""
+        """Sets all clocks back, and has them read as `server.life.clock_exchange` does."""
         for server in self._running:
             server.clock.unix_error_ms = -self._set_back_ms
         for server in self._running:

@@ -16,7 +16,7 @@ A node that joins an existing cluster keeps asking, because that cluster may sta
 import asyncio
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (
@@ -35,9 +35,8 @@ from quorate.server.process.environment import ServerEnvironment
 from quorate.server.running_node import RunningNode
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity
+from quorate.wire.peer_hello import reports_lost_data
 
-PATIENCE_S = 10.0
-"""How long the first election of a cluster waits for members that do not answer."""
 _ACCESS_ADVICE = (
     "A new node needs the present password of the user `default` (--admin-password-file), and with "
     "TLS a certificate of the cluster's authority (--tls-dir)"
@@ -73,6 +72,8 @@ class Inquiry:
         members: the members of the new cluster.
         data_id: the id of this node's directory; empty if there is none yet.
         access: returns how to log in at the members.
+        announced: returns further client addresses of members. Those of embedded nodes are known
+            only from their hellos.
     """
 
     def __init__(
@@ -83,10 +84,12 @@ class Inquiry:
         *,
         data_id: str = "",
         access: Callable[[], Access] = Access,
+        announced: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._cluster_id = cluster_id
         (self._own,) = (member for member in members if member.id == node)
         self._servers = [member.client_address for member in members if member.id != node]
+        self._announced = announced
         self._data_id = data_id
         self._access = access
         self._refusals: dict[str, str] = {}
@@ -103,14 +106,15 @@ class Inquiry:
             ClusterExistsError: the cluster exists, and does not know this directory.
             StartError: a member has the data of another cluster.
         """
+        servers = tuple(filter(None, dict.fromkeys((*self._servers, *self._announced()))))
         statuses = await asyncio.gather(
-            *(_ask_member(server, self._access(), self._refusals) for server in self._servers)
+            *(_ask_member(server, self._access(), self._refusals) for server in servers)
         )
         answers = list(filter(None, statuses))
         for status in answers:
             command = _command_to_admit(status, self._cluster_id, self._own.id, self._data_id)
             if command is not None:
-                raise ClusterExistsError(_reason(status, self._own, command))
+                raise ClusterExistsError(_reason(status, self._own, command), servers)
         # A member with the data of this cluster shows that nothing is founded here.
         with_data = [status for status in answers if status.last_index]
         if with_data and all(status.cluster_id != self._cluster_id for status in with_data):
@@ -123,8 +127,9 @@ async def check_is_new(
     """Raises `StartError` if the cluster to be founded exists already, or may exist.
 
     This node does not listen yet, so new nodes that start together do not wait for each other.
+    An embedded node does not know yet where to ask.
     """
-    if config.initialize is None or has_data(config.data_dir, environment):
+    if config.initialize is None or config.is_embedded or has_data(config.data_dir, environment):
         return
     if not any(member.id == config.node for member in config.members):
         raise StartError(f"node {config.node} is not among the members of the new cluster")
@@ -135,22 +140,29 @@ async def check_is_new(
 
 
 async def attend_founding(
-    running: RunningNode,
-    *,
-    patience_s: float,
-    inquiry: Inquiry | None = None,
+    running: RunningNode, patience_s: float, access: Callable[[], Access]
 ) -> None:
     """Drives the founding until the node has data, and logs what the node is waiting for.
 
     Args:
         running: a node, which may have data already.
         patience_s: how long to wait for all members before a majority is enough; may be infinite.
-        inquiry: None if the members have no port for clients.
+        access: returns how to log in at the members.
 
     Raises:
         StartError: the cluster exists without this node, or a member belongs to another cluster.
     """
     founding, identity = running.node.founding, running.store.identity
+    config = running.config
+    asks_announced = config.is_embedded and config.rejoins
+    inquiry = Inquiry(
+        identity.cluster_id,
+        identity.node,
+        identity.members,
+        data_id=identity.data_id,
+        access=access,
+        announced=lambda: founding.client_addresses if asks_announced else (),
+    )
     now = asyncio.get_running_loop().time
     began_at = now()
     log_at = began_at + _LOG_WAIT_AFTER_S
@@ -158,19 +170,39 @@ async def attend_founding(
     while not founding.has_data:
         # Decided before asking: this machine may be paused until the others have started.
         has_waited = now() >= began_at + patience_s
-        if inquiry is not None:
-            await inquiry.ask()
-            if inquiry.doubt not in ("", doubt):
-                log.warning("the first election waits: %s", inquiry.doubt)
-            doubt = inquiry.doubt
+        await inquiry.ask()
+        if config.is_embedded:
+            _check_can_rejoin(running)
+        if inquiry.doubt not in ("", doubt):
+            log.warning("the first election waits: %s", inquiry.doubt)
+        doubt = inquiry.doubt
         running.links.review_founding(has_waited=has_waited and not doubt)
         if founding.origin != origin:
             origin = founding.origin
             _log_omitted(founding, identity)
         if now() >= log_at and not doubt and not founding.has_data:
             log_at = now() + _REPEAT_WARNING_S
-            _log_wait(founding, identity, patience_s)
+            _log_wait(founding, identity, patience_s, is_embedded=config.is_embedded)
         await asyncio.sleep(_ASK_AFTER_REFUSAL_S if doubt else _ASK_MEMBERS_EVERY_S)
+
+
+def _check_can_rejoin(running: RunningNode) -> None:
+    """Stops an embedded node that has lost its data, if there is no port for its way back."""
+    config, founding = running.config, running.node.founding
+    if not founding.members_with_data:
+        return
+    refusing = [
+        link.to
+        for link in running.node.status().links
+        if link.is_refused and reports_lost_data(link.trouble, config.node)
+    ]
+    if refusing and (not config.rejoins or founding.lack_client_address([*map(NodeId, refusing)])):
+        raise StartError(
+            f"cluster {running.store.identity.cluster_id!r} exists already, as node {refusing[0]} "
+            f"says, and the data of node {config.node} are not in {config.data_dir}. Start the "
+            'node on its own directory. If that is lost, start every node with admin="HOST:PORT", '
+            "the others first: this one then rejoins by itself"
+        )
 
 
 def _log_omitted(founding: Founding, identity: Identity) -> None:
@@ -185,7 +217,9 @@ def _log_omitted(founding: Founding, identity: Identity) -> None:
         )
 
 
-def _log_wait(founding: Founding, identity: Identity, patience_s: float) -> None:
+def _log_wait(
+    founding: Founding, identity: Identity, patience_s: float, *, is_embedded: bool
+) -> None:
     silent = founding.silent_members(monotonic_us())
     if founding.members_with_data:
         log.info(
@@ -193,12 +227,14 @@ def _log_wait(founding: Founding, identity: Identity, patience_s: float) -> None
             founding.members_with_data[0],
         )
     elif silent:
+        option = "admin=" if is_embedded else "--rejoin"
         limit = (
-            ": with --rejoin, a cluster begins only when all its members run"
+            f": with {option}, a cluster begins only when all its members run"
             if math.isinf(patience_s)
             else f", {patience_s:g} s at most if a majority runs"
         )
-        log.info(
+        log.log(  # a program shows only warnings by default
+            logging.WARNING if is_embedded and math.isinf(patience_s) else logging.INFO,
             "the first election of cluster %s waits for %s%s",
             identity.cluster_id,
             _addresses(identity, silent),

@@ -1,4 +1,4 @@
-"""What a server writes to its log when it starts."""
+"""What a node writes to its log when it starts."""
 
 import logging
 
@@ -18,7 +18,7 @@ log = logging.getLogger("quorate")
 def log_warnings(config: ServerConfig, store: Store) -> None:
     """Logs unprotected ports, repairs of the data directory, and slow checksums."""
     if config.exposure:
-        log.warning("--insecure: %s", config.exposure)
+        log.warning("%s: %s", "insecure" if config.is_embedded else "--insecure", config.exposure)
     for warning in store.warnings:
         log.warning(warning)
     if not crc32c.IS_NATIVE:
@@ -30,6 +30,8 @@ def log_warnings(config: ServerConfig, store: Store) -> None:
 
 def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     """Logs what the operator has to do so that other nodes can reach this one."""
+    if config.is_embedded:  # it admits itself, and `embedded_config` has checked its addresses
+        return
     is_member = any(member.id == config.node for member in status.members)
     if not is_member and not config.rejoins:
         log.info(
@@ -47,6 +49,11 @@ def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
 
 def log_start(config: ServerConfig, info: NodeInfo) -> None:
     """Logs that the node serves: where, and with how much memory."""
+    if config.is_embedded:
+        operators = f"operators on {info.client_address}" if info.client_address else "no operators"
+        ports = f"{operators} and peers on {info.peer_address}"
+        log.info("node %d of cluster %s serves %s", config.node, info.cluster_id, ports)
+        return
     memory = config.memory
     log.info(
         "node %d of cluster %s serves clients on %s and peers on %s",

@@ -1,28 +1,21 @@
 """A node's part in `quorate member heal`: it restarts without data, as a joining node.
 
-The server starts again in the same process, so healing needs no supervisor and no login. Before
+The node starts again in the same process, so healing needs no supervisor and no login. Before
 that, the files of the data directory are moved into a folder in it.
 
 The folder has a temporary name until the move is complete, so the next start can finish it after a
 crash. The quarantine mark is moved last: while it is in place, the other files are the old ones.
 """
 
-import gc
 import logging
 import secrets
-import signal
-import sys
-from collections.abc import Callable
 from itertools import count
 from pathlib import Path
-
-import msgspec
 
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.protocol.comparison_status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.config import ServerConfig
-from quorate.server.errors import HealingOrderedError
 from quorate.server.process.environment import ServerEnvironment
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
@@ -37,31 +30,8 @@ _UNFINISHED = "old.moving"
 log = logging.getLogger("quorate")
 
 
-def run_healable(
-    run: Callable[[ServerConfig, ServerEnvironment], None],
-    config: ServerConfig,
-    environment: ServerEnvironment,
-) -> None:
-    """Calls `run`, and again without the old data after each order to heal the node."""
-    if is_unfinished(config.data_dir):
-        _open_and_set_aside(config, environment)
-    while True:
-        try:
-            run(config, environment)
-        except HealingOrderedError as order:
-            servers = order.servers
-        else:
-            return
-        # The server's signal handler is gone, and process 1 of a container has no default one.
-        signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit())
-        _open_and_set_aside(config, environment)
-        gc.unfreeze()  # free the old data: two copies may not fit into memory
-        gc.collect()
-        settings = msgspec.structs.replace(config.settings, resets_admin=False)
-        config = msgspec.structs.replace(config, join=servers, settings=settings)
-
-
-def _open_and_set_aside(config: ServerConfig, environment: ServerEnvironment) -> None:
+def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:
+    """Sets the node's data aside, so that its next run joins the cluster."""
     with environment.open_disk(config.data_dir, create=False) as disk:
         kept = set_aside(disk, segment_size=config.segment_size)
     log.warning("node %d begins again without data; its old files are in %s", config.node, kept)
@@ -71,7 +41,7 @@ def is_unfinished(data_dir: str) -> bool:
     """Whether `set_aside` was interrupted in this directory."""
     try:
         return (Path(data_dir) / _UNFINISHED).is_dir()
-    except OSError:  # the server reports what is wrong with the directory
+    except OSError:  # the run reports what is wrong with the directory
         return False
 
 

@@ -1,4 +1,4 @@
-"""The background work of a server: it checks its files and writes the archive."""
+"""The background work of a node: it checks its files and writes the archive."""
 
 from quorate.protocol.status import ArchiveStatus, FileProblem
 from quorate.server.archiving.archiver import Archiver
@@ -8,9 +8,9 @@ from quorate.server.running_node import RunningNode
 
 
 class Upkeep:
-    """The file checks and the archive of one server, and the `ServerFacts` of its node's status.
+    """The file checks and the archive of one node, and the `ServerFacts` of its status.
 
-    A server without an archive still remembers one that it wrote before.
+    A node without an archive still remembers one that it wrote before.
 
     Attributes:
         files: checks the files that the next start needs.
@@ -20,17 +20,21 @@ class Upkeep:
         config, node, store = running.config, running.node, running.store
         self.files = FileWatch(node, store, running.tls, config.next_start, running.connect_address)
         self._keeper = MemoryKeeper(store.disk)
+        self._is_archiving = False
         self._archiver = None
         if config.archive is not None:
             self._archiver = Archiver(config.archive, node, store, self._keeper)
 
     def start_archiving(self) -> None:
+        self._is_archiving = True
         self._keeper.start()
         if self._archiver is not None:
             self._archiver.start()
 
     async def stop_archiving(self, *, writes_rest: bool) -> None:
         """Stops archiving; with `writes_rest`, after a short attempt to write the last entries."""
+        if not self._is_archiving:
+            return
         if self._archiver is not None:
             await self._archiver.stop(writes_rest=writes_rest)
         await self._keeper.stop()

@@ -1,0 +1,253 @@
+"""A node from its start to its end, in a server's process or inside a program.
+
+One *run* listens on the ports, opens the data directory, founds or joins the cluster if the
+directory is empty, serves, and stops. A run may end because the node has to begin again without
+data: an operator heals it (`healing`), or it finds that its cluster exists (`rejoining`). The next
+run follows at once.
+
+Nothing here changes the process: signals, limits, the garbage collector, the event loop's exception
+handler and the setup of logging belong to the `Host`.
+"""
+
+import asyncio
+import contextlib
+import logging
+import math
+import os
+from collections.abc import Coroutine
+from contextlib import closing
+from functools import partial
+from importlib.metadata import version
+
+import msgspec
+
+from quorate.compilation import BUILD
+from quorate.node.service import Service
+from quorate.protocol.levels import Since
+from quorate.protocol.status import NodeInfo
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.files.free_space import FreeSpace
+from quorate.server.config import ServerConfig
+from quorate.server.errors import ClusterExistsError, HealingOrderedError, StartError
+from quorate.server.life import healing, rejoining
+from quorate.server.life.client_port import accepting_clients, listening_locally
+from quorate.server.life.clock_exchange import reading_clocks
+from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
+from quorate.server.life.host import Host
+from quorate.server.life.start_log import log_address_advice, log_start, log_warnings
+from quorate.server.life.upkeep import Upkeep
+from quorate.server.ports.listening import Listeners, listen
+from quorate.server.ports.member_inquiry import inquire_when_needed
+from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.spool import SpoolSpace
+from quorate.server.ports.unix_socket import UnixListener
+from quorate.server.process.environment import REAL_ENVIRONMENT, ServerEnvironment
+from quorate.server.process.finding_log import logging_findings
+from quorate.server.process.memory import peak_resident_bytes, resident_bytes
+from quorate.server.process.setup import running_tasks
+from quorate.server.process.stop import StopRequest
+from quorate.server.process.usage import find_platform, processor_times
+from quorate.server.running_node import RunningNode, initialize_store, open_store
+from quorate.storage.errors import StorageError
+from quorate.storage.identity import has_identity
+from quorate.storage.store import Store
+
+log = logging.getLogger("quorate")
+
+
+class LifeCycle:
+    """Runs one node on the current event loop.
+
+    Args:
+        config: the node's addresses and settings.
+        service: what the node replicates.
+        host: the server or program around it.
+        environment: its disk and network.
+
+    Raises:
+        CertificateError: its files for TLS cannot be used.
+
+    Attributes:
+        stop: ends `run`.
+        opened: set once the node listens on its ports and has opened its directory.
+        tls: None for plain text.
+    """
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        service: Service,
+        host: Host,
+        environment: ServerEnvironment = REAL_ENVIRONMENT,
+    ) -> None:
+        self.stop = StopRequest()
+        self.opened = asyncio.Event()
+        self.tls = None
+        if config.tls is not None:
+            self.tls = NodeTls(config.tls, config.node, config.peer_address)
+        self._config = config
+        self._service = service
+        self._host = host
+        self._environment = environment
+        self._access = partial(config.access, self.tls)
+        self._startup_bytes = resident_bytes()
+
+    async def run(self) -> None:
+        """Runs the node until `stop` is requested. Everything is closed afterwards.
+
+        Raises:
+            ApplyError: the state machine has failed at an entry.
+            CannotListenError: the node cannot listen on its addresses. Nothing was written.
+            CertificateError: its certificate is for another node or cluster. Nothing was written.
+            StartError: its configuration or environment is wrong.
+            StorageError: the data directory cannot be used, or failed while the node ran.
+                Everything that was acknowledged is durable.
+        """
+        if healing.is_unfinished(self._config.data_dir):
+            healing.begin_again(self._config, self._environment)
+        rejoining.prepare_search(self._config, self._environment)
+        with contextlib.ExitStack() as stack:
+            if self._config.rejoins or self._config.is_embedded:
+                stack.enter_context(rejoining.cutting_advice_on_lost_data(self._config.node))
+            while (config := await self._run_once()) is not None:
+                self._config = config
+                self.stop.forget_failure()
+
+    async def _run_once(self) -> ServerConfig | None:
+        """Returns the configuration of the next run; None if there is no next run."""
+        config, environment = self._config, self._environment
+        try:
+            await check_is_new(config, environment, self._access)
+            await self._open_and_serve()
+        except ClusterExistsError as error:
+            if config.rejoins and self.stop.is_signalled:
+                return None
+            if not (config.rejoins and rejoining.become_joining(config, environment)):
+                raise
+            return config.joining(error.servers)
+        except HealingOrderedError as order:
+            if self.stop.is_signalled:
+                return None
+            healing.begin_again(config, environment)
+            settings = msgspec.structs.replace(config.settings, resets_admin=False)
+            return msgspec.structs.replace(config.joining(order.servers), settings=settings)
+        return None
+
+    # ------------------------------------------------------------------ opening
+
+    async def _open_and_serve(self) -> None:
+        config = self._config
+        may_create = config.initialize is not None or bool(config.join)
+        with (
+            closing(await listen(config.client_sockets, kind=config.client_kind)) as clients,
+            closing(await listen(config.peer_sockets, kind="peer")) as peers,
+            listening_locally(config) as local,
+            self._environment.open_disk(config.data_dir, create=may_create) as disk,
+        ):
+            if may_create and not has_identity(disk):
+                cluster_id = config.initialize or await self._cluster_to_join()
+                initialize_store(config, disk, self.tls, cluster_id)
+            with closing(open_store(config, disk, self.tls)) as store:
+                log_warnings(config, store)
+                with closing(self._new_node(store, clients, peers)) as running:
+                    await self._serve(running, clients, local)
+
+    async def _cluster_to_join(self) -> str:
+        """Returns the id of the cluster that this node is to join.
+
+        Raises:
+            StartError: that cluster refuses the node, or the node was stopped before an answer.
+        """
+        config = self._config
+        asking = cluster_to_join(config.join, config.node, config.client_address, self._access)
+        cluster_id = await self.stop.run_unless_stopped(asking)
+        if cluster_id is None:
+            raise StartError(f"stopped before any of {', '.join(config.join)} could be reached")
+        return cluster_id
+
+    def _new_node(self, store: Store, clients: Listeners, peers: Listeners) -> RunningNode:
+        config = self._config
+        process = NodeInfo(
+            pid=os.getpid(),
+            version=version("quorate"),
+            build=BUILD,
+            client_sockets=clients.addresses,
+            unix_socket="" if config.unix_socket is None else config.unix_socket.path,
+            read_monotonic_us=monotonic_us,
+            read_wall_clock_ms=wall_clock_ms,
+            measure_memory=resident_bytes,
+            measure_free_space=FreeSpace(config.data_dir).read,
+            measure_peak_memory=peak_resident_bytes,
+            measure_processor_times=processor_times,
+            platform=find_platform(config.config_file),
+            startup_bytes=self._startup_bytes,
+        )
+        return RunningNode(
+            config,
+            self._service,
+            store,
+            peers,
+            tls=self.tls,
+            process=process,
+            on_failure=self.stop.fail,
+            connect_address=partial(self._environment.connect_address, config.node),
+        )
+
+    # ------------------------------------------------------------------ serving
+
+    async def _serve(
+        self, running: RunningNode, clients: Listeners, local: UnixListener | None
+    ) -> None:
+        """Serves until the node has to stop, and then stops it."""
+        config, stop, node, driver = self._config, self.stop, running.node, running.driver
+        limits = config.settings.limits.at_level(Since.FITTED_MEMORY)
+        async with contextlib.AsyncExitStack() as stack:
+            upkeep = Upkeep(running)
+            stack.push_async_callback(lambda: upkeep.stop_archiving(writes_rest=not stop.failure))
+            spools = stack.enter_context(closing(SpoolSpace(config.data_dir, limits, stop.fail)))
+            stack.push_async_callback(running.stop)
+            log_address_advice(config, node.status())
+            node.overview.include(upkeep)
+            stack.enter_context(self._host.attached(running))
+            with (
+                running_tasks(*self._member_tasks(running)),
+                reading_clocks(node, running.links),
+                upkeep.files.running(),
+                logging_findings(node),
+            ):
+                async with accepting_clients(clients, local, self.tls, driver.clients, spools):
+                    await running.start()
+                    self.opened.set()
+                    log_start(config, node.overview.info)
+                    upkeep.start_archiving()
+                    if running.store.identity.members:
+                        await self._attend_founding(running)
+                    await stop.wait()
+            await stop.finish(driver.leave(), timeout_s=config.settings.stop_timeout_s)
+        if stop.failure is not None:
+            raise stop.failure
+        log.info("node %d has stopped", config.node)
+
+    def _member_tasks(self, running: RunningNode) -> list[Coroutine[None, None, None]]:
+        """Returns the work that the node does as a client of the other members."""
+        config, links, identity = self._config, running.links, running.store.identity
+
+        def servers() -> list[str]:
+            return sorted({*config.join, *running.other_servers()} - {config.client_address})
+
+        tasks = []
+        if self.tls is not None and config.client_address:
+            if not running.node.raft.configuration.members:
+                links.has_unknown_host.set()  # ask now, or the leader's link would be refused
+            tasks.append(inquire_when_needed(links, identity.cluster_id, servers, self._access))
+        if config.rejoins and rejoining.is_joining(identity) and not running.node.founding.has_data:
+            tasks.append(rejoining.have_admitted(config, identity, self._access))
+        return tasks
+
+    async def _attend_founding(self, running: RunningNode) -> None:
+        """Waits until the node has data; stops it if the cluster exists without it."""
+        patience_s = math.inf if self._config.rejoins else self._config.patience_s
+        try:
+            await self.stop.run_unless_stopped(attend_founding(running, patience_s, self._access))
+        except (StartError, StorageError) as error:
+            self.stop.fail(error)

@@ -1,0 +1,123 @@
+"""Checks the options of a node inside a program, and turns them into its configuration."""
+
+import os
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from quorate.node.settings import NodeSettings
+from quorate.protocol.addresses import check_advertised_address, is_loopback
+from quorate.raft.configuration import Member, NodeId
+from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.config import ServerConfig
+
+PATIENCE_S = 0.5
+"""How long a new cluster without `admin` waits for members that do not answer."""
+
+
+def embedded_config(
+    *,
+    node: int,
+    members: Mapping[int, str],
+    directory: str | os.PathLike[str],
+    cluster: str = "machine",
+    settings: NodeSettings | None = None,
+    tls: TlsSettings | None = None,
+    admin: str | None = None,
+    join: Sequence[str] = (),
+    admin_password: str | None = None,
+    insecure: bool = False,
+) -> ServerConfig:
+    """Returns the configuration of an embedded node.
+
+    Args:
+        node: the id of this node.
+        members: the address `HOST:PORT` of each node with which the cluster begins, by id; the same
+            on all of them. With `join`, only this node's own address is needed.
+        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        cluster: the name of the cluster. Nodes of clusters with different names refuse each other.
+        settings: limits and timeouts.
+        tls: the certificates that authenticate and encrypt both ports; None for plain text.
+        admin: where this node serves `quorate status`, `member`, `backup` and the other commands
+            of an operator, `HOST:PORT`. With it, a node that has lost its data rejoins by itself.
+        join: the `admin` addresses of some members of a running cluster, which this node joins if
+            it has no data.
+        admin_password: the password for the `admin` port; the same on all nodes.
+        insecure: allows an `admin` port that other machines reach without TLS or a login.
+
+    Raises:
+        ValueError: an option is wrong, or options contradict each other.
+    """
+    if node not in members:
+        raise ValueError(f"node {node} is not among the members {sorted(members)}")
+    if isinstance(join, str):
+        raise ValueError(f"join takes a list of addresses: write join=[{join!r}]")  # noqa: TRY004
+    settings = settings or NodeSettings()
+    if admin_password is not None:
+        if not admin_password.strip():
+            raise ValueError("admin_password is empty: give a password, or None")
+        settings = msgspec.structs.replace(settings, admin_password=admin_password.encode())
+    exposure = ""
+    if admin is not None:
+        _check_admin_addresses(admin, join, members, members[node])
+        exposure = _exposure(admin, tls, has_password=settings.admin_password is not None)
+    elif join or admin_password is not None:
+        option = "join" if join else "admin_password"
+        raise ValueError(f'{option} needs a port for operators: give admin="HOST:PORT" too')
+    if exposure and not insecure:
+        raise ValueError(f"{exposure}, or allow it with insecure=True")
+    founders = tuple(
+        Member(NodeId(each), members[each]) for each in ([] if join else sorted(members))
+    )
+    return ServerConfig(
+        node=NodeId(node),
+        data_dir=os.fspath(directory),
+        client_address=admin or "",
+        peer_address=members[node],
+        members=founders,
+        initialize=cluster,
+        join=tuple(join),
+        rejoins=admin is not None,
+        patience_s=PATIENCE_S,
+        settings=settings,
+        tls=tls,
+        exposure=exposure,
+        is_embedded=True,
+    )
+
+
+def _check_admin_addresses(
+    admin: str, join: Sequence[str], members: Mapping[int, str], own: str
+) -> None:
+    for option, address in (("admin", admin), *(("join", each) for each in join)):
+        try:
+            check_advertised_address(address)
+        except ValueError as error:
+            raise ValueError(f"{option}: {error}") from None
+        if address in members.values():
+            raise ValueError(
+                f"{option}: {address} is in members, so it is a port for other nodes. The port for "
+                "operators is another one"
+            )
+    if join and set(join) == {admin}:
+        raise ValueError("join has only this node's own address: give the admin of a member")
+    if is_loopback(admin) and not is_loopback(own):
+        raise ValueError(
+            f"admin: the other nodes cannot reach {admin}, and they need it to join and to pass on "
+            f"an operator's commands. Use a port of {own.rpartition(':')[0]}"
+        )
+
+
+def _exposure(admin: str, tls: TlsSettings | None, *, has_password: bool) -> str:
+    """Returns which protection the port for operators lacks; empty if it lacks none."""
+    remedies = {}
+    if tls is None or tls.mode != "require":
+        remedies["accepts plain text"] = "tls= in the mode `require` (see `quorate cert`)"
+    if not (has_password or (tls is not None and tls.authenticates_clients)):
+        remedies["asks for no login"] = "admin_password= or TlsSettings(authenticates_clients=True)"
+    if is_loopback(admin) or not remedies:
+        return ""
+    return (
+        f"admin={admin!r} is reachable from other machines, and {' and '.join(remedies)}: give "
+        f"{', and '.join(remedies.values())}"
+    )

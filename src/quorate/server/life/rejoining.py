@@ -1,0 +1,169 @@
+"""A node without data rejoins its cluster without an operator.
+
+That is the meaning of `quorate serve --rejoin`, and of `admin` for an embedded node. The node does
+what an operator would do, and only while its directory has neither an entry nor a snapshot. So no
+data is ever discarded, and a member that was removed stays out with its data.
+
+1. The node starts as a founder of a new cluster, and stops when a member says that the cluster
+   exists: at once, or later if the members were down (`founding`). It has no vote meanwhile.
+2. The directory gets a new identity without members, as `--join` makes it. Such a node has no vote.
+3. The node starts again, and takes the steps of `quorate member rejoin` as a client.
+
+After a crash, a directory with that identity and an empty log continues with step 3, or with step 1
+if only the members can say where they serve operators. Once the node has entries it was added, and
+the leader makes it a voter without its help.
+"""
+
+import asyncio
+import contextlib
+import logging
+import secrets
+from collections.abc import Callable, Iterator
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.admin.leader_client import LeaderClient
+from quorate.admin.member_steps import rejoin_member
+from quorate.admin.new_member import START_ADVICE, check_new_node
+from quorate.client.connection.access import Access
+from quorate.raft.configuration import Member
+from quorate.server.config import ServerConfig
+from quorate.server.life.founding import has_data
+from quorate.server.process.environment import ServerEnvironment
+from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
+from quorate.storage.recovery import recover_log
+from quorate.storage.snapshots import named_snapshots
+from quorate.storage.store import Store
+from quorate.wire.peer_hello import reports_lost_data
+
+_ATTEMPT_S = 15.0
+"""How long one attempt waits for a leader, or for this node to catch up."""
+_PAUSE_S = 2.0
+_REPEAT_LINE_S = 30.0
+
+log = logging.getLogger("quorate")
+
+
+# --------------------------------------------------------------------- the directory
+
+
+def is_joining(identity: Identity) -> bool:
+    """Whether a directory was made for a node that is added to a running cluster."""
+    return not identity.members and identity.foundation is None
+
+
+def prepare_search(config: ServerConfig, environment: ServerEnvironment) -> None:
+    """Returns to step 1 if an earlier process ended in step 3, and there is no server to ask."""
+    if config.rejoins and config.members and not config.join:
+        identity = _identity_without_data(config, environment)
+        if identity is not None and is_joining(identity):
+            _renew_identity(config, environment, config.members)
+
+
+def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool:
+    """Takes step 2; returns False, and changes nothing, if the directory has data."""
+    is_empty = not has_data(config.data_dir, environment)
+    if not is_empty and _identity_without_data(config, environment) is None:
+        return False
+    _renew_identity(config, environment, ())
+    return True
+
+
+def _identity_without_data(config: ServerConfig, environment: ServerEnvironment) -> Identity | None:
+    """Returns the directory's identity if it is this node's, and has no entry and no snapshot."""
+    if not has_data(config.data_dir, environment):
+        return None
+    with environment.open_disk(config.data_dir, create=False) as disk:
+        identity = load_identity(disk)
+        is_own = (identity.cluster_id, identity.node) == (config.initialize, config.node)
+        if not is_own or identity.foundation is not None or named_snapshots(disk):
+            return None
+        contents = recover_log(disk).contents
+        return None if contents.entries or contents.start.index else identity
+
+
+def _renew_identity(
+    config: ServerConfig, environment: ServerEnvironment, members: tuple[Member, ...]
+) -> None:
+    assert config.initialize is not None
+    cluster_id, node, data_id = config.initialize, config.node, secrets.token_hex(16)
+    with environment.open_disk(config.data_dir, create=True) as disk:
+        if has_identity(disk):
+            identity = Identity(cluster_id=cluster_id, node=node, data_id=data_id, members=members)
+            save_identity(disk, identity)
+        else:
+            Store.initialize(
+                disk,
+                cluster_id=cluster_id,
+                node=node,
+                data_id=data_id,
+                members=members,
+                segment_size=config.segment_size,
+            )
+
+
+# --------------------------------------------------------------------- the steps
+
+
+async def have_admitted(
+    config: ServerConfig, identity: Identity, access: Callable[[], Access]
+) -> None:
+    """Repeats step 3 until it succeeds: a leader may be missing, or the old member may run."""
+    if config.members:
+        log.warning(
+            "cluster %s exists, and the data of node %d are not here: it rejoins by itself",
+            identity.cluster_id,
+            identity.node,
+        )
+    now = asyncio.get_running_loop().time
+    logged, repeat_at = "", 0.0
+    while True:
+        try:
+            log.info(await _attempt(config, identity.data_id, access()))
+        except CommandFailure as error:
+            obstacle = _obstacle(error)
+            if obstacle != logged or now() >= repeat_at:
+                logged, repeat_at = obstacle, now() + _REPEAT_LINE_S
+                verb = "rejoined" if config.members else "joined"
+                log.warning("node %d has not %s yet, and goes on: %s", config.node, verb, obstacle)
+            await asyncio.sleep(_PAUSE_S)
+        else:
+            return
+
+
+def _obstacle(error: CommandFailure) -> str:
+    """Returns why an attempt has failed, without the advice for users of `quorate member`."""
+    if error.status is ExitStatus.OUTCOME_UNKNOWN:
+        return "it is still copying the data, or the change of members waits for a majority"
+    first_sentence = str(error).partition(". ")[0]
+    return first_sentence.removesuffix(START_ADVICE)
+
+
+async def _attempt(config: ServerConfig, data_id: str, access: Access) -> str:
+    leader = LeaderClient(config.join, timeout_s=_ATTEMPT_S, access=access)
+    new = await check_new_node(config.client_address, leader, lambda _complaint: None)
+    if new.data_id != data_id:
+        raise CommandFailure(
+            f"another process answers at its address {config.client_address}: stop that one, or "
+            "correct the node's id"
+        )
+    return await rejoin_member(leader, new, force=False, watch=lambda _status: None)
+
+
+# --------------------------------------------------------------------- the log
+
+
+@contextlib.contextmanager
+def cutting_advice_on_lost_data(node: int) -> Iterator[None]:
+    """Shortens the refusals by other members, which cannot know how this node is started."""
+
+    def cut(record: logging.LogRecord) -> bool:
+        message = record.getMessage()
+        if reports_lost_data(message, node):
+            record.msg, record.args = message.partition(". Start it on")[0], ()
+        return True
+
+    log.addFilter(cut)
+    try:
+        yield
+    finally:
+        log.removeFilter(cut)
