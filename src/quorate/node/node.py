@@ -16,7 +16,6 @@ import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
 from quorate.kv.data.events import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
-from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.cache_upkeep import CacheUpkeep
@@ -24,6 +23,7 @@ from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
+from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.commands.context import NodeParts
 from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
@@ -46,7 +46,7 @@ from quorate.raft.ready import DurableState, Envelope
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
-from quorate.replica.settings import ReplicaLimits
+from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.slices import SliceTimer
 from quorate.storage.identity import Identity
 from quorate.wire.announcement import COMPARISON
@@ -77,6 +77,7 @@ class Node:
         local: the calls of the program in which the node is embedded; None on a server.
         members: changes the members of the cluster.
         level: raises the level of the cluster.
+        version: raises the version of a program's class; None for any other machine.
         comparer: compares its replica with the others.
         founding: chooses the cluster's origin.
         overview: describes the node.
@@ -116,10 +117,11 @@ class Node:
             ),
             partial(_new_state, service, settings),
             ReplicaLimits() if settings.levels.highest == 1 else settings.replica,
-            snapshots=settings.snapshots.of_node(node),
+            snapshots=_snapshot_settings(service, settings).of_node(node),
             raft_state_bytes=raft_state_bytes,
             timer=timer,
-            new_hash=KeyspaceHash,
+            new_hash=service.new_hash,
+            holds_entries=service.holds_entries,
         )
         self.raft = self.replica.raft
         self.members = Members(self.replica, {**identity.peer_data_ids, node: info.data_id})
@@ -130,6 +132,10 @@ class Node:
         self._compare_clocks(now)  # a single node never gets a hello
         election_timeout_us = self._raft_settings.election_timeout_us
         self.comparer = Comparer(self.replica, identity, now)
+        self.version: ClusterVersion | None = None
+        if service.version is not None:
+            self.version = ClusterVersion(self.replica, service.version, log=durable.entries)
+            self.comparer.set_period(settings.compare_period_s)
         self.founding = Founding(identity, self.replica, self.level)
         self.meter = Meter()
         self.meter.set_date(info.started_ms, now)
@@ -138,6 +144,7 @@ class Node:
             self.level,
             info,
             comparer=self.comparer,
+            version=self.version,
             refusals=self.meter.refusals,
             disk=self.meter.disk,
             read_origin=lambda: self.founding.final_origin,
@@ -220,6 +227,8 @@ class Node:
             now: monotonic time in microseconds.
         """
         self.level.announced(hello.sender, hello.levels)
+        if self.version is not None:
+            self.version.announced(hello.sender, hello.machine)
         self.level.dates.announced(hello, now)
         self.level.dates.read(self.raft.me, date_ms, now)
         self.meter.set_date(date_ms, now)
@@ -334,7 +343,8 @@ class Node:
                 self._default_limit.advance(now, last_applied=replica.state.last_applied)
             if self._cache.is_active:
                 self._cache.advance(now)
-            can_submit, refusal = submits and self._has_leader and replica.has_room, self._refusal()
+            can_submit = self._advance_version(now) and submits and self._has_leader
+            can_submit, refusal = can_submit and replica.has_room, self._refusal()
             has_reads = has_probe | gateway.advance(
                 clients,
                 now,
@@ -357,6 +367,13 @@ class Node:
         if replica_reports:
             ready.messages.extend(replica_reports)
         return NodeReady(ready, clients, quarantine)
+
+    def _advance_version(self, now: int) -> bool:
+        """Declares a version that is due; returns whether commands have the version they need."""
+        if self.version is None:
+            return True
+        self.version.advance(now)
+        return self.version.present > 0
 
     def _end_turn(self, clients: GatewayReady, now: int) -> None:
         if self.gateway.listeners.trackers.is_used:
@@ -451,6 +468,12 @@ def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Quer
     return ReplicatedState(
         machine, SessionTable(settings.sessions), latest_level=settings.levels.highest
     )
+
+
+def _snapshot_settings(service: Service, settings: NodeSettings) -> SnapshotSettings:
+    if not service.holds_entries:
+        return settings.snapshots
+    return msgspec.structs.replace(settings.snapshots, pause_us=0)  # commands wait for the end
 
 
 def _data_ids(data_id: str, *, has_joined: bool) -> frozenset[str] | None:

@@ -9,11 +9,15 @@ from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.events import Event
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.figures import Figures
+from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.requests.own_session import EncodeReply
 from quorate.node.requests.results import encode_write_reply
+from quorate.replica.comparison.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import StateMachine
+from quorate.replica.versions import OwnVersion
+from quorate.wire.announcement import MachineVersion
 
 
 class ServedMachine(StateMachine[Any, Any], Protocol):
@@ -49,11 +53,22 @@ class Service(msgspec.Struct, frozen=True):
     Attributes:
         new_machine: makes an empty state machine.
         encode_reply: turns a reply of the machine into one for the client.
+        new_hash: makes the hash for digests; None if the contents of replicas cannot be compared.
+        holds_entries: whether entries wait while a snapshot or a digest reads the machine.
+        version: the version of the machine; None if it has no versions.
     """
 
     new_machine: Callable[[], ServedMachine]
     encode_reply: EncodeReply
+    new_hash: Callable[[], ContentsHash] | None = None
+    holds_entries: bool = False
+    version: OwnVersion | None = None
+
+    @property
+    def announced(self) -> MachineVersion | None:
+        """The value of `Hello.machine`."""
+        return None if self.version is None else self.version.announced
 
 
-TABLE = Service(KeyValueMachine, encode_write_reply)
+TABLE = Service(KeyValueMachine, encode_write_reply, new_hash=KeyspaceHash)
 """The key/value table."""

@@ -27,6 +27,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         levels: the feature levels that this node knows; see `wire.announcement`.
         admin_password: the first password of the user `default`; see `node.auth.known_users`.
         resets_admin: whether that user gets this password and all permissions again.
+        compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
+            compared; 0 for never. A key/value cluster has the setting `compare-period-s` for that.
     """
 
     raft: Settings = Settings()
@@ -38,6 +40,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     levels: Levels = LEVELS
     admin_password: bytes | None = None
     resets_admin: bool = False
+    compare_period_s: int = 3600
 
     @property
     def stop_timeout_s(self) -> float:

@@ -49,6 +49,7 @@ class MemberStatus(msgspec.Struct, frozen=True):
         answer_ms: how long a recent answer took.
         latest_level: the latest feature level that it offers; None before the first contact.
         is_far_behind: whether this node leads, and the member needs a snapshot or much of the log.
+        latest_version: the version of its class; None before the first contact, or without a class.
     """
 
     id: int
@@ -63,6 +64,23 @@ class MemberStatus(msgspec.Struct, frozen=True):
     answer_ms: int | None = None
     latest_level: int | None = None
     is_far_behind: bool = False
+    latest_version: int | None = None
+
+
+class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The `Replicated` class of an embedded node.
+
+    Attributes:
+        name: the name of the class.
+        version: the version in force, as far as the node has applied the log; 0 before the first.
+        latest_version: the version of the class that the node runs.
+        is_ambiguous: whether a member runs `latest_version` with other types or commands.
+    """
+
+    name: str
+    version: int
+    latest_version: int
+    is_ambiguous: bool = False
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
@@ -245,7 +263,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
         snapshot_age_ms: that snapshot's age in cluster time; None without one.
         snapshot_is_lost: whether that snapshot is unreadable. The node then votes, but neither
             serves nor leads until the leader has sent one.
-        snapshot_has_failed: whether the last snapshot found no disk space. The node tries again.
+        snapshot_has_failed: whether the last snapshot found no disk space, or was refused. The node
+            tries again.
+        snapshot_refusal: which value of a program's state no snapshot can store; otherwise empty.
         snapshot_taking: the snapshot that it is taking.
         snapshot_receiving: the snapshot that the leader is sending to it.
         snapshot_restoring: the snapshot that it is loading.
@@ -303,6 +323,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
             within 10 s, and in a cluster without expiry.
         clocks: the members' clocks that it has read since its own clock last jumped.
         findings: what is wrong; None from an earlier release.
+        machine: the class that it replicates; None for any other state machine.
     """
 
     id: int
@@ -371,6 +392,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     date_ms: int | None = None
     clocks: tuple[ClockStatus, ...] = ()
     findings: tuple[FindingStatus, ...] | None = None
+    snapshot_refusal: str = ""
+    machine: MachineStatus | None = None
 
 
 class Statistics(msgspec.Struct):

@@ -36,6 +36,8 @@ class EntryKind(enum.IntEnum):
     """Each server computes a digest of its contents here; from level 7 on. It changes nothing."""
     DATE = 4
     """An operator's correction: the Unix time of this entry (`encode_date`). From level 7 on."""
+    VERSION = 8
+    """The version of a program's state machine from here on; never in a key/value server's log."""
 
 
 ENTRY_HEADER_BYTES: Final = 35
@@ -54,7 +56,8 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         term: the term of the leader that created it.
         time_ms: cluster time in milliseconds; never less than that of the entry before.
         kind: the purpose of the entry.
-        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL` or `CONFIGURATION`.
+        data: the payload; opaque to Raft if `kind` is `DATA`, `LEVEL`, `VERSION` or
+            `CONFIGURATION`.
         configuration: the members; None unless `kind` is `CONFIGURATION`.
     """
 

@@ -9,6 +9,9 @@ Snapshots of the state keep the log short. They are written and read by the driv
 
 An entry or a read that takes long runs in slices, one per turn (`jobs`). Raft keeps running between
 them, and a snapshot from the leader waits for the end of the entry.
+
+Some machines cannot change while a snapshot or a digest reads them. Their entries are *held* until
+then: they are replicated and committed as usual, and applied afterwards.
 """
 
 from collections.abc import Callable
@@ -72,6 +75,7 @@ class Replica(Generic[QueryT, ResultT]):
         raft_state_bytes: how much Raft state the disk holds.
         timer: decides where slices end. Without one, all work is done at once.
         new_hash: creates the hash for digests of the state machine; see `Digester`.
+        holds_entries: whether the state must not change while its sections are fetched.
 
     Attributes:
         raft: what this node knows of the cluster; read-only.
@@ -93,6 +97,7 @@ class Replica(Generic[QueryT, ResultT]):
         raft_state_bytes: int = 0,
         timer: SliceTimer | None = None,
         new_hash: Callable[[], ContentsHash] | None = None,
+        holds_entries: bool = False,
     ) -> None:
         self.raft: ServerState = raft
         self.taker = SnapshotTaker(snapshots or SnapshotSettings())
@@ -105,6 +110,8 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft = raft
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # being applied
+        self._holds_entries = holds_entries
+        self._held_at: int | None = None  # the last `take_reports`, if it has held entries
         self._has_caught_up = False
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
@@ -213,7 +220,7 @@ class Replica(Generic[QueryT, ResultT]):
             ticket = self._reads.request_index()
             if ticket is not None:
                 self._raft.read(ticket, now)
-            events = self._raft.take_events(now, can_apply=jobs.may_apply)
+            events = self._raft.take_events(now, can_apply=jobs.may_apply and not self._is_holding)
             if events.snapshot is not None:
                 self._begin_restoring(events.snapshot, now)
             if events.snapshot_wanted:
@@ -231,7 +238,8 @@ class Replica(Generic[QueryT, ResultT]):
                 break
         self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
         self._submissions.interrupt_if_deposed()
-        if self.state.is_entry_open:
+        self._held_at = now if self._is_holding else None
+        if self.state.is_entry_open or self._held_at is not None:
             self._raft.postpone_forwards(now)
         elif self._keys_may_expire:
             self._next_deadline_ms = self.state.next_deadline_ms
@@ -239,6 +247,15 @@ class Replica(Generic[QueryT, ResultT]):
         reports.extend(reads)
         reports.extend(self._reads_before_writes.take_answered())
         return reports
+
+    @property
+    def _is_holding(self) -> bool:
+        """Whether entries wait for a snapshot or a digest. The leader's snapshot ends both."""
+        return (
+            self._holds_entries
+            and (self.taker.is_walking or self.digester.is_walking)
+            and self._raft.snapshot.index <= self.state.last_applied
+        )
 
     def _set_time(self, now: int, *, is_needed: bool) -> None:
         """Gives reads the present time, for times to live and idle times of consumers.
@@ -269,6 +286,8 @@ class Replica(Generic[QueryT, ResultT]):
             self.checksums.add(entry.index, checksum_of(entry, results, state.entry_reply_bytes))
             if entry.kind is EntryKind.COMPARISON:
                 self.digester.begin(entry, state.snapshot)
+                if self._is_holding:
+                    return
             if entry is portion[-1] or self._portion is not portion or self.jobs.is_slice_over():
                 return
 
@@ -350,6 +369,10 @@ class Replica(Generic[QueryT, ResultT]):
     def set_level(self, change: LevelChange, now: int) -> None:
         """Proposes a new feature level, if this node leads."""
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
+
+    def declare(self, declaration: bytes, now: int) -> bool:
+        """Proposes a version of the machine (`replica.versions`); returns whether it could."""
+        return self._raft.propose(declaration, now, kind=EntryKind.VERSION) is not None
 
     def begin_round(self, now: int, *, is_repeat: bool) -> None:
         """Has all nodes compute a digest of their contents, if this node leads."""
@@ -434,7 +457,7 @@ class Replica(Generic[QueryT, ResultT]):
         due = self._expiry_deadline()
         if due is None or now < due:
             return
-        if self.state.is_entry_open:  # it is not known when the keys after the next one expire
+        if self.state.is_entry_open or self._is_holding:  # the deadline after this one is unknown
             self._next_expiry_at = now + EXPIRY_INTERVAL_US
             self._raft.propose(b"", now, kind=EntryKind.NO_OP)
         else:
@@ -463,6 +486,8 @@ class Replica(Generic[QueryT, ResultT]):
         """Returns when to call `wake` and `take_ready` next, at the latest."""
         if self.jobs.is_busy:
             return self.jobs.paused_at
+        if self._held_at is not None and not self._is_holding:
+            return self._held_at
         due = earliest(self._raft.deadline(), self._expiry_deadline())
         return earliest(due, self.snapshot_deadline())
 
@@ -508,7 +533,7 @@ class Replica(Generic[QueryT, ResultT]):
         is_damaged = self._raft.snapshot_is_damaged
         may_be_due = is_damaged or self.taker.may_be_due(self.raft_state_bytes)
         if self.digester.is_walking:
-            self.digester.advance(now, hurries=may_be_due)
+            self.digester.advance(now, hurries=may_be_due or self._holds_entries)
         if not may_be_due or self.digester.is_walking:
             return None
         applied = self.state.last_applied

@@ -23,6 +23,7 @@ from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.sessions import SessionTable
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
+from quorate.replica.versions import declare
 from quorate.wire.announcement import LEVELS, describe_rules
 
 QueryT = TypeVar("QueryT")
@@ -230,6 +231,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
             self._enter(entry.index)
             if entry.kind == EntryKind.CONFIGURATION and entry.data:
                 self._begin_machine_history(NewHistory.decode(entry.data))
+            elif entry.kind == EntryKind.VERSION:
+                declare(self._machine, entry.data)
             return ()
         self._enter(entry.index)
         try:

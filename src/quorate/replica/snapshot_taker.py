@@ -12,6 +12,7 @@ from quorate.raft.entry import Entry
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.replica.state_machine import SnapshotRefusedError
 from quorate.storage.snapshots import SnapshotPart
 
 MAX_DELAY_US: Final = 10_000_000
@@ -24,7 +25,8 @@ class SnapshotTaker:
     """Takes the snapshots of one node, one at a time.
 
     Attributes:
-        has_failed: whether the last attempt ran out of disk space; read-only.
+        has_failed: whether the last attempt ran out of disk space or was refused; read-only.
+        refusal: why the machine has refused the last attempt; empty if it has not. Read-only.
         priority_until: no long job should start before this time; read-only.
         completed: how many snapshots were taken; read-only.
         began_at: when the newest snapshot began; read-only.
@@ -47,6 +49,7 @@ class SnapshotTaker:
         self.began_at = 0
         self.last_duration_us = 0
         self.has_failed = False
+        self.refusal = ""
 
     # ------------------------------------------------------------------ when
 
@@ -135,7 +138,7 @@ class SnapshotTaker:
         """Drops the current snapshot, because a newer one was received."""
         self._walk = None
         self._applied_bytes = self._applied_steps = self.priority_until = 0
-        self.has_failed = False
+        self.has_failed, self.refusal = False, ""
 
     def yield_to_digest(self) -> None:
         """Lets a digest walk the state until `digest_ended`, with a snapshot's share of the time.
@@ -143,7 +146,7 @@ class SnapshotTaker:
         A snapshot that is under way is dropped, and begins again afterwards.
         """
         self._yields_to_digest, self._delay_us = True, 0
-        if self._walk is not None and not self._walk.is_whole:
+        if self.is_walking:
             self._walk, self._is_wanted = None, True
 
     def digest_ended(self) -> None:
@@ -156,6 +159,11 @@ class SnapshotTaker:
     def snapshot_under_way(self) -> SnapshotMetadata | None:
         """What the snapshot being taken covers; None if there is none."""
         return None if self._walk is None else self._walk.metadata
+
+    @property
+    def is_walking(self) -> bool:
+        """Whether the current snapshot has yet to read a part of the state."""
+        return self._walk is not None and not self._walk.is_whole
 
     @property
     def bytes_taken(self) -> int:
@@ -182,7 +190,11 @@ class SnapshotTaker:
         is_last = False
         part_bytes = self._settings.part_bytes * (_HURRY_FACTOR if self.is_behind else 1)
         while size < part_bytes and not is_last:
-            section = self._next_section(walk)
+            try:
+                section = self._next_section(walk)
+            except SnapshotRefusedError as error:
+                self.failed(now, str(error))
+                return None
             if section is None:
                 is_last = True
             elif not section:  # the state has spent this step on cleaning up
@@ -220,16 +232,16 @@ class SnapshotTaker:
             self.completed += 1
             self.last_duration_us = now - self.began_at
             self.priority_until = 0
-            self.has_failed = False
+            self.has_failed, self.refusal = False, ""
         pauses = self._walk is not None and not self.is_behind
         self._not_before = now + (self._settings.pause_us if pauses else 0)
 
-    def failed(self, now: int) -> None:
-        """Records that the disk was full. Keeps the old snapshot, and schedules a retry."""
+    def failed(self, now: int, refusal: str = "") -> None:
+        """Records a full disk or a machine's refusal. Keeps the old snapshot; schedules a retry."""
         self._is_part_pending = False
         self._walk = None
         self._is_wanted = True
-        self.has_failed = True
+        self.has_failed, self.refusal = True, refusal
         self._not_before = now + self._settings.retry_us
 
     def deadline(self) -> int | None:

@@ -14,6 +14,13 @@ QueryT_contra = TypeVar("QueryT_contra", contravariant=True)
 ResultT_co = TypeVar("ResultT_co", covariant=True)
 
 
+class SnapshotRefusedError(Exception):
+    """The state holds a value that no snapshot can store. The text names the value's place.
+
+    A machine raises it in place of a section. The node keeps serving, and tries again later.
+    """
+
+
 @runtime_checkable
 class LeveledMachine(Protocol):
     """The additional interface of a machine that depends on the feature level and the date."""

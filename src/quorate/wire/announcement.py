@@ -54,6 +54,20 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return f"levels {self.lowest} to {self.highest}"
 
 
+class MachineVersion(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The class that a node replicates, if it is embedded in a program with such a class.
+
+    Attributes:
+        name: the name of the class.
+        version: its version.
+        fingerprint: a hash of its declaration, which tells two classes of one version apart.
+    """
+
+    name: Annotated[str, msgspec.Meta(max_length=256)]
+    version: Annotated[int, msgspec.Meta(ge=1)]
+    fingerprint: bytes
+
+
 def describe_rules(level: int, draft: int) -> str:
     """Names a level together with its draft, for a message."""
     return f"draft {draft} of level {level}" if draft else f"the released level {level}"

@@ -14,7 +14,7 @@ from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import MAX_NODE_ID, Membership, NodeId
 from quorate.raft.ready import Acknowledged
-from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, describe_rules
+from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, MachineVersion, describe_rules
 
 PROTOCOL_VERSION = 2
 """Never changes: the first release refuses any other. Levels and features announce what is new."""
@@ -57,6 +57,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         has_data: whether it has an entry or a snapshot; None from an earlier release.
         origin: the origin of its cluster. Without data, the sender may still change it
             (`node.cluster.founding`).
+        machine: the class that it replicates; None for any other state machine.
     """
 
     version: int = PROTOCOL_VERSION
@@ -78,6 +79,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     memory_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
     has_data: bool | None = None
     origin: Origin = NO_ORIGIN
+    machine: MachineVersion | None = None
 
     @property
     def shows_data(self) -> bool:
@@ -250,9 +252,9 @@ def refuse_reason(
             f"node {they} belongs to cluster {theirs.cluster_id!r} and node {me} to cluster "
             f"{mine.cluster_id!r}: check the members' peer addresses and data directories"
         )
-    level_reason = _level_reason(mine, theirs)
-    if level_reason is not None:
-        return level_reason
+    rules_reason = _machine_reason(mine, theirs) or _level_reason(mine, theirs)
+    if rules_reason is not None:
+        return rules_reason
     address_reason = _address_reason(mine, theirs)
     if address_reason is not None:
         return address_reason
@@ -325,6 +327,24 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
         "to keep. If those of the nodes that serve, stop the others, "
         "start them on empty directories with `quorate serve --join`, and `quorate member rejoin` "
         "them. If not, stop all nodes, and `quorate recover` a node with the right data"
+    )
+
+
+def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
+    """Returns the reason for refusing a peer with another class.
+
+    Versions do not count here. Each node checks its own against the log, which tells it exactly
+    what is wrong.
+    """
+    my_class, their_class = (
+        "no `Replicated` class" if hello.machine is None else f"the class {hello.machine.name}"
+        for hello in (mine, theirs)
+    )
+    if my_class == their_class:
+        return None
+    return (
+        f"node {theirs.sender} replicates {their_class} and node {mine.sender} {my_class}: run "
+        "the same program on both, and check the members' addresses"
     )
 
 

@@ -28,10 +28,10 @@ from quorate.wire.announcement import Levels, describe_rules
 def was_written_to(raft: ServerState) -> bool:
     """Whether clients may have written: the log holds a command, or has been compacted."""
     log = map(raft.entry_at, range(1, raft.last_index + 1))
-    return raft.log_start.index > 0 or any(map(_has_writes, log))
+    return raft.log_start.index > 0 or any(map(has_writes, log))
 
 
-def _has_writes(entry: Entry) -> bool:
+def has_writes(entry: Entry) -> bool:
     """Whether an entry holds commands. Nodes open sessions before they have any."""
     return entry.kind is EntryKind.DATA and any(
         isinstance(operation, Submission) and operation.commands

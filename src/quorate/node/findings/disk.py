@@ -94,12 +94,17 @@ def _snapshot_hangs(status: NodeStatus) -> Iterator[Occurrence]:
 @DISK.finding(
     "snapshot-failed",
     "critical",
-    cause="the disk had no space for the last snapshot, and the log grows",
+    cause="the last snapshot has failed, usually for lack of disk space, and the log grows",
     action="free or add disk space; the node tries again by itself",
     prevents_failover=True,
 )
 def _snapshot_failed(status: NodeStatus) -> Iterator[Occurrence]:
-    if status.snapshot_has_failed:
+    if status.snapshot_refusal:
+        yield Occurrence(
+            f"no snapshot can be taken, and the log grows: {status.snapshot_refusal}",
+            action="remove that value with a command; the node tries again by itself",
+        )
+    elif status.snapshot_has_failed:
         yield Occurrence("no snapshot can be taken, because its disk has no space for one")
 
 

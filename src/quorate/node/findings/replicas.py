@@ -9,6 +9,10 @@ from quorate.protocol.status import NodeStatus
 REPLICAS = FindingFamily()
 
 _FIND_CAUSE = "find out what sets the node apart, such as its memory, processor or libraries"
+_FIND_COMMAND = (
+    "look for a command of the class that reads a clock, a file, a global or the order of a set, "
+    "or that a release has changed (a simulation names it), and correct it"
+)
 _START_VOTERS = "start the voters that are down (if they are lost, see `quorate recover --help`)"
 
 
@@ -23,7 +27,8 @@ _START_VOTERS = "start the voters that are down (if they are lost, see `quorate 
 def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
     if status.quarantine is None:
         return
-    action = f"{_FIND_CAUSE}, then run `quorate member heal {status.id}`"
+    search = _FIND_CAUSE if status.machine is None else _FIND_COMMAND
+    action = f"{search}, then run `quorate member heal {status.id}`"
     lacks_member = any(member.is_in_touch is False for member in status.members)
     if lacks_member and status.commit_index < status.last_index:  # it leads, and cannot hand over
         action = f"it sends no snapshot to a voter that is behind, so {_START_VOTERS}; {action}"
@@ -41,7 +46,11 @@ def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
 def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
     comparison = status.comparison
     if comparison is not None and comparison.undecided is not None and status.quarantine is None:
-        yield Occurrence(f"{comparison.undecided}, and no majority tells which side is right")
+        action = f"{_FIND_COMMAND}, then run `quorate member heal ID` for all nodes but one"
+        yield Occurrence(
+            f"{comparison.undecided}, and no majority tells which side is right",
+            action="" if status.machine is None else action,
+        )
 
 
 @REPLICAS.finding(

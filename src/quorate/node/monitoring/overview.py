@@ -12,6 +12,7 @@ from quorate.kv.query import Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.orders import OrderStamps
+from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.refusals import Refusals
@@ -118,6 +119,7 @@ class Overview:
         level: the feature level of the cluster.
         info: what does not change while the node runs.
         comparer: compares the replica with the others.
+        version: the version of a program's class; None for any other machine.
         refusals: the commands and connections that the node has refused.
         disk: measures the writes to the log.
         read_origin: returns the cluster's origin once that is final.
@@ -136,6 +138,7 @@ class Overview:
         info: NodeInfo,
         *,
         comparer: Comparer,
+        version: ClusterVersion | None,
         refusals: Refusals,
         disk: DiskMeter,
         read_origin: Callable[[], Origin],
@@ -148,6 +151,7 @@ class Overview:
         self.serving = ServingState(info.data_id)
         self.findings = FindingTracker()
         self._level = level
+        self._version = version
         self._refusals = refusals
         self._disk = disk
         self._server: ServerFacts | None = None
@@ -261,6 +265,7 @@ class Overview:
             snapshot_age_ms=self._snapshot_age_ms(),
             snapshot_is_lost=raft.snapshot_is_lost,
             snapshot_has_failed=taker.has_failed,
+            snapshot_refusal=taker.refusal,
             snapshot_taking=None
             if taking is None
             else SnapshotProgress(taking.index, taker.bytes_taken, size=None),
@@ -324,6 +329,7 @@ class Overview:
             latest_level=self._level.offered,
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,
             draft=self._level.levels.draft,
+            machine=None if self._version is None else self._version.status(),
         )
 
     def _members(self) -> tuple[MemberStatus, ...]:
@@ -342,6 +348,9 @@ class Overview:
                 answer_ms=None if follower is None else follower.answer_us // 1000,
                 latest_level=self._level.latest_of(member.id),
                 is_far_behind=follower is not None and follower.is_far_behind,
+                latest_version=None
+                if self._version is None
+                else self._version.latest_of(member.id),
             )
             for member in configuration.members
             for follower in (followers.get(member.id),)

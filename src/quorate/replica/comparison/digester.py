@@ -16,6 +16,7 @@ from quorate.raft.entry import Entry
 from quorate.replica.comparison.rounds import REPEAT, Round, RoundState
 from quorate.replica.replicated_state import decode_section
 from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.replica.state_machine import SnapshotRefusedError
 
 _PAUSE_FACTOR = 4
 _MIN_PAUSE_US = 4_000
@@ -35,6 +36,20 @@ class ContentsHash(Protocol):
     def digest(self) -> bytes:
         """Returns the result."""
         ...
+
+
+class OrderedHash:
+    """The hash for a machine that cuts equal states into equal streams of bytes."""
+
+    def __init__(self) -> None:
+        self._hash = hashlib.sha256()
+
+    def add(self, section: bytes) -> Iterator[None]:
+        self._hash.update(section)
+        return iter(())
+
+    def digest(self) -> bytes:
+        return self._hash.digest()
 
 
 def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterator[bytes]:
@@ -123,7 +138,13 @@ class Digester:
         self.duration_us = now - self._began_at
         self.due_at = self._stepped_at = now
         for _ in range(_HURRIED_STEPS if hurries else 1):
-            if digest := next(self._steps):
+            try:
+                digest = next(self._steps)
+            except SnapshotRefusedError:
+                self._taker.want()  # it is refused too, and reports the reason
+                self.abandon()
+                return
+            if digest:
                 self._end(RoundState.DONE, digest)
                 return
 

@@ -1,0 +1,99 @@
+"""Sets the version of a replicated class, and raises it once all members have a later one.
+
+The first leader of a cluster declares its own version, and no node submits a command before it has
+applied that entry. So every command is applied under a declaration, against which each node has
+checked its own class (`replica.versions`).
+
+A later version is declared when every member announces exactly that version and answers the
+leader. Until then any node can go back to the earlier release of its program.
+"""
+
+from collections.abc import Sequence
+from typing import Any, cast
+
+from quorate.node.cluster.levels import has_writes
+from quorate.protocol.status import MachineStatus
+from quorate.raft.configuration import NodeId
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.replica import Replica
+from quorate.replica.versions import OwnVersion, VersionedMachine, WrongMachineError
+from quorate.wire.announcement import MachineVersion
+
+
+class ClusterVersion:
+    """Tracks the versions of the members, and declares a version while this node leads.
+
+    Args:
+        replica: this node's replica.
+        own: the version of this node's class.
+        log: the entries in the log at startup.
+
+    Raises:
+        WrongMachineError: the class does not fit the log.
+    """
+
+    def __init__(
+        self, replica: Replica[Any, Any], own: OwnVersion, *, log: Sequence[Entry]
+    ) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._own = own
+        self._announced: dict[NodeId, MachineVersion | None] = {self._raft.me: own.announced}
+        self._declared_in_term = 0
+        # Check now: without a majority, the entries would not be applied for a long time.
+        is_declared = self._raft.snapshot.index > 0
+        for entry in log:
+            if entry.kind is EntryKind.VERSION:
+                own.check(entry.data)
+                is_declared = True
+            elif not is_declared and has_writes(entry):
+                raise WrongMachineError(
+                    "the data belongs to a key/value server or a `ReplicatedMachine`, not to the "
+                    f"class {own.announced.name}: give this node a directory of its own"
+                )
+
+    @property
+    def present(self) -> int:
+        """The version in force; 0 until this node has applied the first declaration."""
+        return cast("VersionedMachine", self._replica.state.machine).declared_version
+
+    def announced(self, node: NodeId, machine: MachineVersion | None) -> None:
+        """Records the version of another node's class."""
+        self._announced[node] = machine
+
+    def advance(self, now: int) -> None:
+        """Declares this node's version if it leads, and the cluster is ready for that version."""
+        raft, present = self._raft, self.present
+        if present >= self._own.announced.version or not raft.is_leader:
+            return
+        term = raft.current_term
+        if self._declared_in_term == term or self._replica.state.last_applied_term < term:
+            return  # the log may hold a declaration
+        is_ready = present == 0 or self._do_all_members_agree()
+        if is_ready and self._replica.declare(self._own.declaration, now):
+            self._declared_in_term = term
+
+    def _do_all_members_agree(self) -> bool:
+        # A member that does not answer may have gone back since it announced its version.
+        return all(follower.is_in_touch for follower in self._raft.followers.values()) and all(
+            self._announced.get(member.id) == self._own.announced
+            for member in self._raft.configuration.members
+        )
+
+    def latest_of(self, node: NodeId) -> int | None:
+        """Returns the version of a member's class; None if it has not announced any."""
+        machine = self._announced.get(node)
+        return None if machine is None else machine.version
+
+    def status(self) -> MachineStatus:
+        """Describes the class and its versions."""
+        own = self._own.announced
+        others = (self._announced.get(member.id) for member in self._raft.configuration.members)
+        return MachineStatus(
+            name=own.name,
+            version=self.present,
+            latest_version=own.version,
+            is_ambiguous=any(
+                each and each.version == own.version and each != own for each in others
+            ),
+        )
