@@ -43,6 +43,7 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.ready import DurableState, Envelope
+from quorate.replica.outcomes import Report
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
@@ -329,11 +330,7 @@ class Node:
             reports = replica.take_reports(now)
             self._deliver_events(clients, now)
             if reports:
-                if self._watch.is_probing:
-                    reports = self._watch.take_reports(reports, now)
-                if local is not None:
-                    reports = local.take_reports(reports, now)
-                gateway.take_reports(reports, now)
+                self._deliver_reports(reports, now)
             is_due = now >= self._watch.check_at or self.raft.leader is None
             has_probe = is_due and self._check_serving(now)
             if level_may_change:
@@ -367,6 +364,13 @@ class Node:
         if replica_reports:
             ready.messages.extend(replica_reports)
         return NodeReady(ready, clients, quarantine)
+
+    def _deliver_reports(self, reports: list[Report], now: int) -> None:
+        if self._watch.is_probing:
+            reports = self._watch.take_reports(reports, now)
+        if self.local is not None:
+            reports = self.local.take_reports(reports, now)
+        self.gateway.take_reports(reports, now)
 
     def _advance_version(self, now: int) -> bool:
         """Declares a version that is due; returns whether commands have the version they need."""
