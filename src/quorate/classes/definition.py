@@ -1,0 +1,221 @@
+"""Reads a replicated class: its state, its commands and queries, and the types that they use."""
+
+import copy
+import dataclasses
+import inspect
+import typing
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, ClassVar, NamedTuple
+
+from quorate.classes.marks import MethodMark, mark_of
+from quorate.classes.values.annotations import ANYTHING
+from quorate.classes.values.catalog import TypeCatalog, hints_of
+from quorate.classes.values.checking import check_value
+from quorate.classes.values.codec import ValueCodec
+from quorate.classes.values.kinds import type_name
+from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
+
+_VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+
+
+class Arguments(NamedTuple):
+    """The encoded arguments of a call.
+
+    Attributes:
+        since: the version of the class that has to be in force for the call.
+        keywords: the names of the last values, which were passed by keyword.
+        values: a tuple of all values, encoded as one so that shared objects stay shared.
+    """
+
+    since: int
+    keywords: tuple[str, ...]
+    values: bytes
+
+
+class DeclaredMethod:
+    """A command or query.
+
+    Attributes:
+        function: the method with all its decorators.
+        title: the name with that of the class, for messages.
+    """
+
+    def __init__(self, cls: type, name: str, mark: MethodMark, catalog: TypeCatalog) -> None:
+        self.name, self.title = name, f"{type_name(cls)}.{name}"
+        self.function: Callable[..., Any] = getattr(cls, name)
+        self.is_command, self.since = mark.is_command, mark.since
+        self._catalog, self._codec = catalog, ValueCodec(catalog)
+        hints = hints_of(mark.function)
+        parameters = list(inspect.signature(mark.function).parameters.values())
+        if not parameters:
+            raise TypeError(f"{self.title} needs the parameter `self`")
+        self._signature = inspect.Signature(parameters[1:])
+        self.parameters = {each.name: self._declare(each, hints) for each in parameters[1:]}
+        catalog.declare("return", hints.get("return", Any), None, f"the result of {self.title}")
+        positional = [each for each in parameters[1:] if each.kind < each.VAR_POSITIONAL]
+        self._positional = [self.parameters[each.name] for each in positional]
+        self._plain_counts = [
+            count for count in range(len(positional) + 1) if self._binds((None,) * count, {})
+        ]
+
+    def _declare(self, parameter: inspect.Parameter, hints: Mapping[str, Any]) -> DeclaredField:
+        place = f"the parameter {parameter.name!r} of {self.title}"
+        if parameter.name not in hints:
+            raise TypeError(f"{place} needs an annotation")
+        default = None if parameter.default is parameter.empty else constant(parameter.default)
+        if default is not None and type(parameter.default).__hash__ is None:
+            raise TypeError(f"{place} has a mutable default, which calls would share: use None")
+        return self._catalog.declare(parameter.name, hints[parameter.name], default, place)
+
+    def accepts(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        """Whether the number and the names of the arguments fit the parameters."""
+        return (not kwargs and len(args) in self._plain_counts) or self._binds(args, kwargs)
+
+    def _binds(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bool:
+        try:
+            self._signature.bind(*args, **kwargs)
+        except TypeError:
+            return False
+        return True
+
+    def encode(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Arguments:
+        """Checks and encodes the arguments of a call, or raises `TypeError`."""
+        since = self.since
+        passed = self._pair_with_parameters(args, kwargs)
+        for field, value in passed:
+            since = max(since, field.since)
+            if type(value) not in field.annotation.atoms:
+                place = f"{self.title}(): {field.name}"
+                since = max(since, check_value(value, field.annotation, self._catalog, place))
+        try:
+            values = self._codec.encode((*args, *kwargs.values()))
+        except TypeError:
+            for field, value in passed:  # once more, to name the parameter
+                self._codec.encode(value, f"{self.title}(): {field.name}")
+            raise
+        return Arguments(since, tuple(kwargs), values)
+
+    def _pair_with_parameters(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
+    ) -> list[tuple[DeclaredField, Any]]:
+        if not kwargs and len(args) in self._plain_counts:
+            return list(zip(self._positional, args, strict=False))
+        try:
+            bound = self._signature.bind(*args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{self.title}(): {error}") from None
+        pairs = []
+        for name, value in bound.arguments.items():
+            values = [value]
+            if self._signature.parameters[name].kind in _VARIADIC:
+                values = value.values() if isinstance(value, dict) else value
+            pairs += [(self.parameters[name], each) for each in values]
+        return pairs
+
+
+class _InstanceKind(RecordKind):
+    is_root = True
+
+
+class ClassDefinition:
+    """A replicated class whose annotations have been evaluated and checked.
+
+    Attributes:
+        version: the version that this release of the class declares.
+        attributes: the state, by name.
+        codec: encodes the state and arguments.
+        reply_codec: encodes results and exceptions, which may hold types that no annotation names.
+
+    Raises:
+        TypeError: the class cannot be replicated; the text says why.
+    """
+
+    def __init__(self, cls: type[Any]) -> None:
+        self.cls, self.name = cls, type_name(cls)
+        self.version: int = cls.version
+        self._catalog = TypeCatalog()
+        hints = {name: hint for name, hint in hints_of(cls).items() if not _is_class_variable(hint)}
+        self.attributes = {
+            name: self._catalog.declare(name, hint, _default_of(cls, name), f"{self.name}.{name}")
+            for name, hint in hints.items()
+        }
+        marks = {name: mark_of(member) for name, member in inspect.getmembers_static(cls)}
+        self.methods = {
+            name: DeclaredMethod(cls, name, mark, self._catalog)
+            for name, mark in marks.items()
+            if mark is not None
+        }
+        self.reply_codec = ValueCodec(TypeCatalog(self._catalog))
+        kind = _InstanceKind(cls)
+        kind.name = "self"  # the class can be renamed
+        kind.declare(self.attributes)
+        self._catalog.add(kind)
+        self.codec = ValueCodec(self._catalog)
+        self._by_function = {
+            member: self.methods[name]
+            for base in cls.__mro__
+            for name, member in vars(base).items()
+            if name in self.methods and mark_of(member) is not None
+        }
+        self._check_versions()
+
+    def _check_versions(self) -> None:
+        added = {method.title: method.since for method in self.methods.values()}
+        fields = {method.title: method.parameters for method in self.methods.values()}
+        for owner, declared in (self.codec.records() | fields).items():
+            added |= {f"{name!r} of {owner}": field.since for name, field in declared.items()}
+        for place, since in added.items():
+            if since > self.version:
+                raise TypeError(
+                    f"{place} is added in version {since}, but {self.name} has version "
+                    f"{self.version}: write `class {self.name}(Replicated, version={since})`"
+                )
+
+    def method_of(self, function: object) -> DeclaredMethod:
+        """Returns the method that a caller means by `Class.method`, or raises `TypeError`.
+
+        A method of a base class stands for the method that overrides it.
+        """
+        method = self._by_function.get(function) if callable(function) else None
+        if method is not None:
+            return method
+        name = getattr(function, "__name__", "")
+        if name in self.methods and inspect.ismethod(function):
+            raise TypeError(f"pass the method of the class, {self.name}.{name}, not of an instance")
+        raise TypeError(
+            f"{getattr(function, '__qualname__', repr(function))} is not a method of {self.name} "
+            "that is marked with @command or @query"
+        )
+
+    def decode(self, arguments: Arguments) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Returns new copies of the positional and the keyword arguments."""
+        values = self.codec.decode(arguments.values)
+        if not arguments.keywords:
+            return values, {}
+        count = len(values) - len(arguments.keywords)
+        return values[:count], dict(zip(arguments.keywords, values[count:], strict=True))
+
+    def check_state(self, instance: object) -> None:
+        """Raises `TypeError` for a value that contradicts its annotation or cannot be stored.
+
+        It takes as long as a snapshot.
+        """
+        for name in self.attributes.keys() - vars(instance).keys():
+            raise TypeError(f"{self.name}.{name} has no value: give it a default")
+        check_value(instance, ANYTHING, self._catalog, self.name)
+        for _ in self.codec.pieces(instance):
+            pass
+
+
+def _is_class_variable(hint: object) -> bool:
+    return hint is ClassVar or typing.get_origin(hint) is ClassVar
+
+
+def _default_of(cls: type, name: str) -> Default:
+    default = getattr(cls, name, dataclasses.MISSING)
+    if isinstance(default, dataclasses.Field):
+        if default.default_factory is not dataclasses.MISSING:
+            return partial(default.default_factory)
+        default = default.default
+    return None if default is dataclasses.MISSING else partial(copy.deepcopy, default)

@@ -1,0 +1,163 @@
+"""Carries an exception from a user's method to its caller.
+
+A reply is part of the replicated state, and nodes compare their replies. So it holds only what is
+equal on all nodes, also during an upgrade of the program or of Python: the names of the class, the
+arguments and the attributes. The traceback and the interpreter's own wording stay on the node. The
+caller's node has executed the command too, and adds them.
+"""
+
+import contextlib
+import dis
+import inspect
+from traceback import StackSummary, walk_tb
+from types import TracebackType
+from typing import Any, NamedTuple
+
+from quorate.classes.errors import UnstorableError
+from quorate.classes.values.catalog import subclasses
+from quorate.classes.values.codec import ValueCodec
+from quorate.classes.values.kinds import type_name
+
+MAX_FRAMES = 8
+"""How many of the innermost frames the note of an exception shows."""
+
+_LOCAL_ERRORS = (MemoryError, RecursionError, ImportError, SystemError)
+_RAISE = dis.opmap["RAISE_VARARGS"]
+
+
+def is_local(error: BaseException) -> bool:
+    """Whether other nodes may not have got this error, so that this node has to stop.
+
+    An OSError without a number is the program's own, such as `PermissionError("not the owner")`.
+    """
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(is_local, error.exceptions))
+    if isinstance(error, OSError):
+        return error.errno is not None
+    return isinstance(error, _LOCAL_ERRORS) or not isinstance(error, Exception | SystemExit)
+
+
+class StoredException(NamedTuple):
+    """The part of an exception that is equal on all nodes. Each value is encoded by itself.
+
+    Attributes:
+        classes: the names of its class and of the bases.
+        members: the exceptions of an `ExceptionGroup`.
+    """
+
+    classes: list[str]
+    args: list[bytes]
+    attributes: dict[str, bytes]
+    members: "list[StoredException]"
+
+
+class ExceptionOrigin(NamedTuple):
+    """The part of an exception that stays on the node.
+
+    Attributes:
+        wording: the text, if the interpreter or a library of it has chosen it.
+        frames: the file, line and function of the innermost frames.
+    """
+
+    cls: type[BaseException]
+    wording: str | None
+    frames: list[tuple[str, int, str, None]]
+
+    def note(self) -> str:
+        lines = "".join(StackSummary.from_list(self.frames).format())
+        return f"Raised on the replicated object:\n{lines.rstrip()}"
+
+
+def origin_of(error: BaseException) -> ExceptionOrigin:
+    frames = [
+        (frame.f_code.co_filename, line, frame.f_code.co_name, None)
+        for frame, line in walk_tb(error.__traceback__)
+        if not frame.f_globals.get("__name__", "").startswith("quorate.classes.")
+    ]
+    wording = str(error) if _has_python_wording(error) else None
+    return ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:])
+
+
+def _has_python_wording(error: BaseException) -> bool:
+    """Whether the only argument is a text that no `raise` statement has chosen."""
+    if type(error).__module__ != "builtins" or isinstance(error, KeyError):
+        return False
+    last: TracebackType | None = error.__traceback__
+    if last is None or [type(argument) for argument in error.args] != [str]:
+        return False
+    while last.tb_next is not None:
+        last = last.tb_next
+    return last.tb_frame.f_code.co_code[last.tb_lasti] != _RAISE
+
+
+def store_exception(error: BaseException, codec: ValueCodec) -> StoredException:
+    """Encodes an exception. A value that cannot be stored is replaced by the name of its type."""
+
+    def encode(value: object) -> bytes:
+        try:
+            return codec.encode(value)
+        except UnstorableError:
+            return codec.encode(f"<{type_name(type(value))}, which cannot be stored>")
+
+    args, members = error.args, []
+    if isinstance(error, BaseExceptionGroup):
+        args = (error.message,)
+        members = [store_exception(member, codec) for member in error.exceptions]
+    elif _has_python_wording(error):
+        args = ()
+    attributes = {name: encode(value) for name, value in sorted(_attributes(error).items())}
+    return StoredException(_names(type(error)), list(map(encode, args)), attributes, members)
+
+
+def _attributes(error: BaseException) -> dict[str, Any]:
+    slots = [
+        name
+        for cls in type(error).__mro__
+        if cls.__module__ != "builtins"
+        for name, member in vars(cls).items()
+        if inspect.ismemberdescriptor(member) and hasattr(error, name)
+    ]
+    return vars(error) | {name: getattr(error, name) for name in slots}
+
+
+def _names(cls: type) -> list[str]:
+    return [type_name(base) for base in cls.__mro__ if issubclass(base, Exception)]
+
+
+def rebuild_exception(
+    stored: StoredException, origin: ExceptionOrigin | None, codec: ValueCodec
+) -> Exception:
+    """Makes the exception without its `__init__`, whose parameters need not be its `args`.
+
+    `origin` is None if the node has got the reply with a snapshot, or has evicted the origin.
+    """
+    args = [codec.decode(argument) for argument in stored.args]
+    if stored.members:
+        args.append([rebuild_exception(member, None, codec) for member in stored.members])
+    if not stored.classes:  # it must not end the caller's thread
+        return RuntimeError(
+            f"a replicated method has called sys.exit({', '.join(map(repr, args))})"
+        )
+    if origin is not None and origin.wording is not None:
+        args = [origin.wording]
+    cls = _find_class(stored.classes) if origin is None else origin.cls
+    built_in = next(base for base in cls.__mro__ if base.__module__ == "builtins")
+    assert issubclass(built_in, BaseException)
+    error = built_in.__new__(cls, *args)
+    with contextlib.suppress(TypeError):  # the user's class may have replaced `args`
+        built_in.__init__(error, *args)  # sets such fields as `UnicodeError.reason`
+    object.__setattr__(error, "args", tuple(args))
+    for name, value in stored.attributes.items():
+        object.__setattr__(error, name, codec.decode(value))
+    assert isinstance(error, Exception)
+    return error
+
+
+def _find_class(names: list[str]) -> type[BaseException]:
+    """Returns the loaded class with these names, or else the nearest base that is loaded."""
+    loaded = [Exception, *subclasses(Exception)]
+    for start, name in enumerate(names):
+        for cls in reversed(loaded):
+            if type_name(cls) == name and _names(cls) == names[start:]:
+                return cls
+    return Exception

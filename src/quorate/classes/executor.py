@@ -1,0 +1,189 @@
+"""Runs the commands, timers and queries of one replicated object."""
+
+from collections import Counter, defaultdict
+from contextlib import nullcontext
+from itertools import islice
+from typing import Any
+
+from quorate.classes.calls import Execution, decode_call
+from quorate.classes.context import Circumstances
+from quorate.classes.definition import Arguments
+from quorate.classes.errors import IncompatibleClassError, VersionNotInForceError
+from quorate.classes.exceptions import is_local
+from quorate.classes.host import ClassHost, Incident
+from quorate.classes.replicated import Replicated, attach
+from quorate.classes.replies import limited, refusal
+from quorate.classes.timers import TimerTable
+from quorate.slices import pause_point
+
+TIMERS_PER_ENTRY = 256
+"""How many timers fire with one entry. The leader appends further entries while more are due."""
+AUDITED_PIECES = 2
+"""A state of more pieces than this is too large to be checked between two commands."""
+
+
+class Executor:
+    """Owns the user's object, and gives it the same inputs as on every other node.
+
+    Attributes:
+        instance: the user's object.
+        circumstances: what its context shows.
+        changes: grows with each command, timer and upgrade. It is not part of the state.
+    """
+
+    def __init__(self, host: ClassHost) -> None:
+        self._host, self._definition = host, host.definition
+        self.instance: Replicated = host.definition.cls()
+        self.circumstances: Circumstances = self.instance._circumstances  # noqa: SLF001
+        self.circumstances.is_replica = True
+        self.circumstances.version = 1
+        self.changes = 0
+        self._runs: Counter[str] = Counter()
+        self._last_mistake = ""
+
+    # ------------------------------------------------------------------ the state
+
+    def state(self) -> tuple[Any, ...]:
+        """Returns all that a snapshot has to store, as one value for the codec; not a copy."""
+        timers = self.circumstances.timers
+        return self.circumstances.version, timers.last_id, timers.pending, self.instance
+
+    def restore(self, state: tuple[Any, ...]) -> None:
+        """Replaces the state by a decoded result of `state`."""
+        self.circumstances.version, last_id, pending, self.instance = state
+        self.circumstances.timers = TimerTable(last_id, pending)
+        attach(self.instance, self.circumstances)
+
+    # ------------------------------------------------------------------ entries
+
+    def enter(self, *, index: int, date_ms: int) -> None:
+        """Sets the time and the random numbers of an entry."""
+        circumstances = self.circumstances
+        circumstances.index, circumstances.date_ms, circumstances.random = index, date_ms, None
+
+    def fire_timers(self) -> None:
+        """Runs the timers that are due. Those that they schedule wait for a later entry."""
+        timers = self.circumstances.timers
+        last_id = timers.last_id
+        for _ in range(TIMERS_PER_ENTRY):
+            timer = timers.take_due(self.circumstances.date_ms, up_to_id=last_id)
+            if timer is None:
+                return
+            _, name, keywords, values = timer
+            self._run_unattended(self._decode("timer", name, Arguments(1, keywords, values)))
+
+    def upgrade(self, version: int) -> None:
+        """Puts a version into force, and runs the user's `upgrade`."""
+        self.circumstances.version = version
+        self._run_unattended(Execution("upgrade", "upgrade", (version,), {}))
+
+    def apply(self, data: bytes) -> bytes:
+        """Executes a command and returns its reply.
+
+        Raises:
+            Exception: only one that other nodes may not have, so that this node has to stop.
+        """
+        name, arguments = decode_call(data)
+        try:
+            self.circumstances.require_version(name, arguments.since)
+        except VersionNotInForceError as error:
+            return refusal(error)
+        execution = self._decode("command", name, arguments)
+        try:
+            reply = self._host.replies.of_result(name, self._run(execution))
+        except BaseException as error:
+            if is_local(error):
+                raise
+            reply = self._host.replies.of_exception(name, error, data)
+        self._after_change(name)
+        return limited(name, reply)
+
+    def _decode(self, kind: str, name: str, arguments: Arguments) -> Execution:
+        """Decodes a call. An error reply would not do: nodes of another release may execute it."""
+        method = self._definition.methods.get(name)
+        if method is None or method.is_command == (kind == "query"):
+            raise IncompatibleClassError(
+                f"the log has the command {name!r}, which {self._definition.name} lacks: start a "
+                "release that has it. Keep old commands, and mark new ones with `since`"
+            )
+        args, kwargs = self._definition.decode(arguments)
+        if not method.accepts(args, kwargs):
+            raise IncompatibleClassError(
+                f"the log has a call of {method.title} that does not fit its parameters: start a "
+                "release that it fits. Keep old parameters, and mark new ones with `since`"
+            )
+        return Execution(kind, name, args, kwargs)
+
+    def _run(self, execution: Execution) -> object:
+        method = getattr(self.instance, execution.name)
+        if self._host.around is None:
+            return method(*execution.args, **execution.kwargs)
+        with self._host.around(self.instance, execution):
+            return method(*execution.args, **execution.kwargs)
+
+    def _run_unattended(self, execution: Execution) -> None:
+        self.circumstances.depth += 1  # a query that `upgrade` calls is part of a command
+        try:
+            self._run(execution)
+        except BaseException as error:
+            if is_local(error):
+                raise
+            self._host.report(Incident(execution.kind, execution.name, error))
+        finally:
+            self.circumstances.depth -= 1
+        self._after_change(execution.name)
+
+    def _after_change(self, name: str) -> None:
+        self.changes += 1
+        runs = self._runs[name] = self._runs[name] + 1
+        if runs.bit_count() == 1:
+            self._audit(name)
+        pause_point()
+
+    def _audit(self, name: str) -> None:
+        """Looks for wrong values after the 1st, 2nd, 4th... run of a method, if the state is small.
+
+        So a mistake shows when a program is first tried, at almost no cost. It is only reported:
+        nodes count their runs from their own start, so the outcome must not affect the state.
+        """
+        try:
+            pieces = self._definition.codec.pieces(self.instance)
+            if next(islice(pieces, AUDITED_PIECES, None), None) is None:
+                self._definition.check_state(self.instance)
+        except TypeError as error:
+            if str(error) != self._last_mistake:
+                self._last_mistake = str(error)
+                self._host.report(Incident("state", name, error))
+
+    # ------------------------------------------------------------------ queries
+
+    def query(self, data: bytes, *, date_ms: int) -> bytes:
+        """Answers a query at a date. Any exception goes to the caller, since nothing changes."""
+        circumstances = self.circumstances
+        name, arguments = decode_call(data)
+        entry_date_ms = circumstances.date_ms
+        circumstances.date_ms = max(date_ms, entry_date_ms)
+        try:
+            circumstances.require_version(name, arguments.since)
+            return self._answer(self._decode("query", name, arguments))
+        except VersionNotInForceError as error:
+            return refusal(error)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - passed on to the caller
+            return self._host.replies.of_exception(name, error, data)
+        finally:
+            circumstances.date_ms = entry_date_ms
+
+    def _answer(self, execution: Execution) -> bytes:
+        """Runs a query, and removes the keys that it has added to defaultdicts by reading them."""
+        attributes = vars(self.instance).values()
+        sizes = [(value, len(value)) for value in attributes if type(value) is defaultdict]
+        method = getattr(self.instance, execution.name)
+        around = self._host.around
+        with nullcontext() if around is None else around(self.instance, execution):
+            try:
+                result = method(*execution.args, **execution.kwargs)
+                return self._host.replies.of_result(execution.name, result)
+            finally:
+                for mapping, size in sizes:
+                    while len(mapping) > size:
+                        mapping.popitem()

@@ -1,0 +1,160 @@
+"""The base of a user's replicated class."""
+
+import inspect
+from collections import deque
+from typing import TYPE_CHECKING, Any, ClassVar, Self
+
+from quorate.classes.context import Circumstances, CommandContext
+from quorate.classes.definition import ClassDefinition
+from quorate.classes.marks import MethodMark, check_version, mark_of
+from quorate.classes.values.checking import describe_mismatch
+
+_RESERVED = ("context", "version")
+_MUTABLE = (list, dict, set, deque, bytearray)
+
+
+class Replicated:
+    """The base of a class of which each node of a cluster holds one instance, with equal state.
+
+    The state is the annotated attributes. Each instance gets its own copy of their defaults. Mark
+    the methods that callers use with `command` or `query`:
+
+        class Counter(Replicated):
+            total: int = 0
+
+            @command
+            def add(self, amount: int) -> int:
+                self.total += amount
+                return self.total
+
+    `Counter().add(5)` works without a node, for unit tests, and checks arguments and state.
+    `class Counter(Replicated, version=2)` declares a later version of the class.
+
+    Attributes:
+        version: the version of this release of the class; `context.version` is the one in force.
+    """
+
+    __slots__ = ("__dict__", "__weakref__", "_circumstances")
+
+    version: ClassVar[int] = 1
+    _definition: ClassVar[ClassDefinition]
+
+    if TYPE_CHECKING:  # an annotation would make it part of the state
+        _circumstances: Circumstances
+
+    def __init_subclass__(cls, version: int | None = None, **options: object) -> None:
+        super().__init_subclass__(**options)
+        _check_members(cls)
+        if version is not None:
+            cls.version = check_version(version)
+
+    def __new__(cls, *_args: object, **_kwargs: object) -> Self:
+        self = super().__new__(cls)
+        definition = definition_of(cls)
+        attach(self, Circumstances(definition))
+        for name, field in definition.attributes.items():
+            if field.default is not None:
+                vars(self)[name] = field.default()
+        return self
+
+    def __init__(self) -> None:
+        """May be overridden, without parameters, to compute an initial state that never varies."""
+
+    @property
+    def context(self) -> CommandContext:
+        """The cluster's time, random numbers and timers."""
+        return CommandContext(self._circumstances)
+
+    def upgrade(self, version: int) -> None:
+        """Override it to adapt the state. It runs once on every node when `version` takes force."""
+
+    def __repr__(self) -> str:
+        attributes = ", ".join(f"{name}={value!r}" for name, value in vars(self).items())
+        return f"{type(self).__name__}({attributes})"
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leaves the node out of a copy."""
+        return vars(self)
+
+    if not TYPE_CHECKING:  # a type checker would otherwise accept any attribute
+
+        def __setattr__(self, name: str, value: object) -> None:
+            circumstances = self._circumstances
+            field = circumstances.definition.attributes.get(name)
+            if field is None:
+                if not isinstance(getattr(type(self), name, None), property):
+                    raise AttributeError(
+                        f"{type(self).__name__}.{name} is not part of the state: annotate it in "
+                        "the body of the class"
+                    )
+            elif circumstances.running_query is not None:
+                circumstances.require_command(f"set self.{name}")
+            elif not field.annotation.accepts(value):
+                place = f"{type(self).__name__}.{name}"
+                raise TypeError(describe_mismatch(place, value, field.annotation))
+            object.__setattr__(self, name, value)
+
+        def __delattr__(self, name: str) -> None:
+            raise AttributeError(f"{type(self).__name__}.{name} cannot be deleted: assign a value")
+
+    def _quorate_run(
+        self, mark: MethodMark, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> object:
+        """Runs a marked method, whether a node, a test or another method has called it."""
+        circumstances, name = self._circumstances, mark.function.__name__
+        outer_query = circumstances.running_query
+        if mark.since > circumstances.version:
+            circumstances.require_version(name, mark.since)
+        if mark.is_command and outer_query is not None:
+            circumstances.require_command(f"call the command {name}")
+        is_unit_test = not circumstances.is_replica and circumstances.depth == 0
+        if is_unit_test and name in circumstances.definition.methods:
+            encoded = circumstances.definition.methods[name].encode(args, kwargs)
+            args, kwargs = circumstances.definition.decode(encoded)
+        if not mark.is_command and circumstances.depth == 0:
+            circumstances.running_query = name
+        circumstances.depth += 1
+        try:
+            result = mark.function(self, *args, **kwargs)
+        finally:
+            circumstances.depth -= 1
+            circumstances.running_query = outer_query
+        if is_unit_test and mark.is_command:
+            circumstances.definition.check_state(self)
+        return result
+
+
+def definition_of(cls: type[Replicated]) -> ClassDefinition:
+    """Reads a class at its first use, when the names in its annotations have been defined."""
+    if not (isinstance(cls, type) and issubclass(cls, Replicated)):  # type: ignore[redundant-expr]
+        raise TypeError(f"expected a class that derives from Replicated, not {cls!r}")
+    if "_definition" not in vars(cls):
+        cls._definition = ClassDefinition(cls)
+    return cls._definition
+
+
+def attach(instance: Replicated, circumstances: Circumstances) -> None:
+    """Makes the context of an object show these circumstances."""
+    object.__setattr__(instance, "_circumstances", circumstances)
+
+
+def _check_members(cls: type) -> None:
+    """Refuses the mistakes that can be seen before the annotations are evaluated."""
+    annotated = {name for base in cls.__mro__ for name in inspect.get_annotations(base)}
+    for name in _RESERVED:
+        if name in vars(cls) or name in inspect.get_annotations(cls):
+            raise TypeError(f"{cls.__name__}.{name} is a name that Replicated uses: choose another")
+    for name, member in vars(cls).items():
+        place, mark = f"{cls.__name__}.{name}", mark_of(member)
+        if isinstance(member, _MUTABLE) and name not in annotated and name.islower():
+            if not name.startswith("__"):
+                raise TypeError(f"{place} needs an annotation to be state, or ClassVar if constant")
+        elif mark_of(getattr(member, "__func__", None) or getattr(member, "fget", None)):
+            raise TypeError(f"{place} is marked, so it cannot be a {type(member).__name__}")
+        elif name == "upgrade" and (mark or inspect.iscoroutinefunction(member)):
+            raise TypeError(f"{place} runs when the version is raised: make it a plain method")
+        for base in cls.__mro__[1:]:
+            inherited = mark_of(vars(base).get(name))
+            if inherited and (mark is None or mark.is_command != inherited.is_command):
+                decorator = "@command" if inherited.is_command else "@query"
+                raise TypeError(f"{place} overrides a method of {base.__name__}: add {decorator}")

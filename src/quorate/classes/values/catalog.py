@@ -1,0 +1,266 @@
+"""The types that one replicated class can store, as its annotations name them."""
+
+import inspect
+import types
+import typing
+from collections import Counter, abc
+from collections.abc import Callable, Iterator, Mapping
+from enum import Enum
+from typing import Annotated, Any, Literal, NewType, NotRequired, Required, TypeVar
+
+from quorate.classes.errors import IncompatibleClassError, UnstorableError
+from quorate.classes.marks import AddedIn
+from quorate.classes.values.annotations import (
+    ANYTHING,
+    Annotation,
+    CollectionAnnotation,
+    LiteralAnnotation,
+    MappingAnnotation,
+    TupleAnnotation,
+    TypedDictAnnotation,
+    UnionAnnotation,
+)
+from quorate.classes.values.kinds import (
+    ATOMS,
+    STANDARD_KINDS,
+    CollectionKind,
+    DefaultdictKind,
+    EnumKind,
+    MappingKind,
+    ValueKind,
+    type_name,
+)
+from quorate.classes.values.records import DeclaredField, Default, RecordKind, record_kind_of
+
+_NUMBERS: dict[object, tuple[type, ...]] = {float: (float, int), complex: (complex, float, int)}
+_WRAPPERS = (Annotated, Required, NotRequired, typing.Final)
+_ABSTRACT_MAPPINGS = (abc.Mapping, abc.MutableMapping)
+_ABSTRACT_COLLECTIONS = (
+    abc.Iterable, abc.Collection, abc.Sequence, abc.MutableSequence, abc.Set, abc.MutableSet,
+)  # fmt: skip
+_ADVICE = "use a dataclass, NamedTuple, Struct, Enum or built-in type"
+
+
+class TypeCatalog:
+    """The storable types: those of the standard library, and the user's that annotations name.
+
+    The subclasses of a named class are storable too. They are looked up when they are first met,
+    because they may be defined later than the replicated class.
+
+    Args:
+        declared: a catalog to extend. The new one accepts records and enums that no annotation
+            names, as results and the arguments of exceptions may be.
+
+    Attributes:
+        kinds: the kind of each type that has been met; read-only.
+    """
+
+    def __init__(self, declared: "TypeCatalog | None" = None) -> None:
+        self.kinds: dict[type, ValueKind] = dict(declared.kinds) if declared else {}
+        self._bases: list[type] = list(declared._bases) if declared else []  # noqa: SLF001
+        self._accepts_undeclared = declared is not None
+        self._named: dict[object, Annotation] = {}  # TypedDicts and aliases, which may be recursive
+        for kind in (*STANDARD_KINDS, DefaultdictKind(self._name_of, self._type_of)):
+            self.kinds[kind.cls] = kind
+        self._by_name = {kind.name: kind for kind in self.kinds.values()}
+
+    # ------------------------------------------------------------------ types of values
+
+    def find(self, cls: type) -> ValueKind | None:
+        """Returns the kind of a type, or None if it is not storable."""
+        try:
+            return self.kind_of(cls)
+        except UnstorableError:
+            return None
+
+    def kind_of(self, cls: type) -> ValueKind:
+        """Returns the kind of a type that is not an atom, or raises `UnstorableError`."""
+        if cls in self.kinds:
+            return self.kinds[cls]
+        name = type_name(cls)
+        try:
+            if self._accepts_undeclared or issubclass(cls, tuple(self._bases)):
+                kind = self._add_class(cls)
+            elif issubclass(cls, Enum) or record_kind_of(cls):
+                raise TypeError("no annotation of the replicated class names it")  # noqa: TRY301
+            else:
+                kind = None
+        except TypeError as error:
+            raise UnstorableError(f"a value of type {name}: {error}") from None
+        if kind is None:
+            raise UnstorableError(f"a value of type {name}: {_ADVICE}")
+        return kind
+
+    def kind_named(self, name: str) -> ValueKind:
+        """Returns the kind with a stored name, or raises `IncompatibleClassError`."""
+        if name in self._by_name:
+            return self._by_name[name]
+        found = [cls for base in self._bases for cls in subclasses(base) if type_name(cls) == name]
+        # `dataclass(slots=True)` replaces its class, and the first one remains until it is freed.
+        kind = self.find(found[-1]) if found else None
+        if kind is None:
+            raise IncompatibleClassError(f"no annotation names a type {name}, or a base of it")
+        return kind
+
+    def records(self) -> dict[str, Mapping[str, DeclaredField]]:
+        """Returns the fields of each class with fields, by the name of the class."""
+        kinds = self._by_name.items()
+        return {name: kind.fields for name, kind in kinds if isinstance(kind, RecordKind)}
+
+    def add(self, kind: ValueKind) -> None:
+        other = self._by_name.setdefault(kind.name, kind)
+        if other.cls is not kind.cls:
+            raise TypeError(
+                f"{other.cls.__module__} and {kind.cls.__module__} both have a class {kind.name}, "
+                "and classes are stored by name: rename one"
+            )
+        self.kinds[kind.cls] = kind
+
+    def _name_of(self, cls: type) -> str:
+        return cls.__name__ if cls in ATOMS else self.kind_of(cls).name
+
+    def _type_of(self, name: str) -> type:
+        atom = next((atom for atom in ATOMS if atom.__name__ == name), None)
+        return atom or self.kind_named(name).cls
+
+    def _add_class(self, cls: type) -> ValueKind | None:
+        if issubclass(cls, Enum):
+            self.add(EnumKind(cls))
+            return self.kinds[cls]
+        record = record_kind_of(cls)
+        if record is None:
+            return None
+        kind, defaults = record
+        self.add(kind)
+        try:
+            hints = hints_of(cls)
+            kind.declare(
+                {
+                    name: self.declare(name, hints.get(name, Any), default, f"{kind.name}.{name}")
+                    for name, default in defaults.items()
+                }
+            )
+        except TypeError:
+            del self.kinds[cls], self._by_name[kind.name]
+            raise
+        return kind
+
+    # ------------------------------------------------------------------ annotations
+
+    def declare(self, name: str, hint: object, default: Default, place: str) -> DeclaredField:
+        """Reads the annotation of a field, and makes the classes in it storable.
+
+        Raises:
+            TypeError: the annotation allows values that cannot be stored.
+        """
+        marks = [mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, AddedIn)]
+        version = marks[-1].version if marks else 1
+        if version > 1 and default is None:
+            raise TypeError(f"{place} is added in version {version}, so it needs a default")
+        try:
+            return DeclaredField(name, self._read(hint), default, version)
+        except TypeError as error:
+            raise TypeError(f"{place}: {error}") from None
+
+    def _read(self, hint: Any) -> Annotation:
+        origin, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+        if hint is None or hint is types.NoneType:
+            return Annotation("None", types.NoneType)
+        if origin in (Any, object, typing.NoReturn, typing.Never, typing.Final) and not arguments:
+            return ANYTHING
+        if isinstance(hint, typing.ForwardRef | str):  # where a recursive alias refers to itself
+            return ANYTHING
+        if isinstance(hint, TypeVar):
+            return self._read(hint.__bound__ or Any)
+        if isinstance(hint, NewType):
+            return self._read(hint.__supertype__)
+        if type(origin).__name__ == "TypeAliasType":  # the `type` statement of Python 3.12
+            return self._read_alias(origin)
+        if origin in _WRAPPERS:
+            return self._read(arguments[0])
+        if origin in (typing.Union, types.UnionType):
+            return UnionAnnotation([self._read(argument) for argument in arguments])
+        if origin is Literal:
+            for value in arguments:
+                self._read(type(value))
+            return LiteralAnnotation(arguments)
+        if not isinstance(origin, type):
+            raise TypeError(f"{hint!r} cannot be stored: {_ADVICE}")
+        if origin is tuple and hasattr(hint, "__args__") and ... not in arguments:
+            return TupleAnnotation([self._read(argument) for argument in arguments])
+        return self._read_class(origin, [self._read(each) for each in arguments if each is not ...])
+
+    def _read_alias(self, alias: Any) -> Annotation:
+        if alias not in self._named:
+            self._named[alias] = ANYTHING  # where it refers to itself
+            self._named[alias] = self._read(alias.__value__)
+        return self._named[alias]
+
+    def _read_class(self, cls: type, arguments: list[Annotation]) -> Annotation:
+        name, kind = type_name(cls), self.kinds.get(cls)
+        text = f"{name}[{', '.join(each.text for each in arguments)}]" if arguments else name
+        first, second, *_ = *arguments, ANYTHING, ANYTHING
+        if cls in ATOMS or cls is complex:
+            return Annotation(name, *_NUMBERS.get(cls, (cls,)))
+        if typing.is_typeddict(cls):
+            return self._read_typed_dict(cls)
+        if isinstance(kind, MappingKind) or cls in _ABSTRACT_MAPPINGS:
+            return MappingAnnotation(
+                text, cls, first, self._read(int) if cls is Counter else second
+            )
+        if isinstance(kind, CollectionKind) or cls in _ABSTRACT_COLLECTIONS:
+            return CollectionAnnotation(text, cls, first)
+        if kind is None:
+            self._add_family(cls)
+        return Annotation(text, cls)
+
+    def _add_family(self, base: type) -> None:
+        """Adds a class of the user's. A base that is not storable itself needs a storable heir."""
+        if base in self._bases:
+            return
+        self._bases.append(base)
+        is_storable = self._add_class(base) is not None
+        latest = {(cls.__module__, cls.__qualname__): cls for cls in subclasses(base)}
+        if base.__module__.partition(".")[0] in {"builtins", "collections", "typing"}:
+            latest.clear()
+        heirs = [self.kinds.get(cls) or self._add_class(cls) for cls in latest.values()]
+        if not is_storable and not any(heirs):
+            self._bases.remove(base)
+            raise TypeError(f"{type_name(base)} cannot be stored: {_ADVICE}")
+
+    def _read_typed_dict(self, cls: Any) -> Annotation:
+        if cls not in self._named:
+            hints = hints_of(cls)
+            # `__required_keys__` overlooks these two in annotations that are strings.
+            origins = {key: typing.get_origin(hint) for key, hint in hints.items()}
+            required = {key for key in cls.__required_keys__ if origins[key] is not NotRequired}
+            required |= {key for key, origin in origins.items() if origin is Required}
+            annotation = self._named[cls] = TypedDictAnnotation(cls, required)
+            for key, hint in hints.items():
+                place = f"{annotation.text}[{key!r}]"
+                annotation.items[key] = self.declare(key, hint, None, place).annotation
+        return self._named[cls]
+
+
+def hints_of(owner: type | Callable[..., Any]) -> dict[str, Any]:
+    """Returns the evaluated annotations of a class or function, or raises `TypeError`."""
+    try:
+        try:
+            return typing.get_type_hints(owner, include_extras=True)
+        except NameError:
+            if not inspect.isclass(owner):
+                raise
+            # A class that is defined in a function can still refer to itself.
+            return typing.get_type_hints(owner, None, {owner.__name__: owner}, include_extras=True)
+    except NameError as error:
+        raise TypeError(
+            f"an annotation of {owner.__qualname__} cannot be evaluated ({error}): define or "
+            "import the name at the top level of its module, outside `if TYPE_CHECKING`"
+        ) from None
+
+
+def subclasses(base: type) -> Iterator[type]:
+    """Yields all loaded classes that derive from a class."""
+    for cls in type.__subclasses__(base):
+        yield cls
+        yield from subclasses(cls)

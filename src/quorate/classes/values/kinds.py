@@ -1,0 +1,235 @@
+"""How the values of each type of the standard library are taken apart and put together.
+
+A value that is not an atom has a *shape* and *parts*. The shape is the name of its type with what
+many values have in common, such as the names of their fields. The parts are values again.
+"""
+
+from abc import ABC, abstractmethod
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import Enum, Flag
+from fractions import Fraction
+from functools import partial
+from itertools import chain
+from operator import attrgetter
+from typing import Any, NamedTuple
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from quorate.classes.errors import IncompatibleClassError, UnstorableError
+
+ATOMS = frozenset({type(None), bool, int, float, str, bytes})
+"""The types that MessagePack keeps. Their subclasses are not atoms."""
+
+ValueShape = tuple[Any, ...]
+
+
+class Recipe(NamedTuple):
+    """Makes a value of one shape.
+
+    Attributes:
+        start: makes a mutable value before its parts, which may refer to it. None if immutable.
+        finish: takes the started value, or None, and the parts; returns the value.
+        step: if not 0, `finish` may be called often, each time with a multiple of this many parts.
+    """
+
+    start: Callable[[], Any] | None
+    finish: Callable[[Any, list[Any]], Any]
+    step: int = 0
+
+
+class ValueKind(ABC):
+    """Takes apart and puts together the values of one exact type.
+
+    Attributes:
+        has_identity: whether it matters that two places refer to one value.
+        is_unordered: whether the parts have to be sorted to get equal bytes in all processes.
+        is_root: whether the place of a part is given from this value on, as for the user's object.
+    """
+
+    has_identity = False
+    is_root = False
+    is_unordered = False
+
+    def __init__(self, cls: type[Any]) -> None:
+        self.cls = cls
+        self.name = type_name(cls)
+        self.shape: ValueShape = (self.name,)
+
+    @abstractmethod
+    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+        """Returns the shape and the parts of a value, or raises `UnstorableError`."""
+
+    @abstractmethod
+    def recipe(self, details: list[Any]) -> Recipe:
+        """Returns the recipe for the shape that has these items after the name."""
+
+    def locate(self, value: Any, part: object) -> str:  # noqa: ARG002 - for subclasses
+        """Returns the way from a value to one of its parts, such as `[3]` or `.name`."""
+        return ""
+
+
+def type_name(cls: type) -> str:
+    """Returns the stored name of a type. It has no module, so that a class can be moved."""
+    return cls.__qualname__.rpartition("<locals>.")[2]
+
+
+class ScalarKind(ValueKind):
+    """An immutable type that is made from some of its attributes."""
+
+    def __init__(
+        self,
+        cls: type[Any],
+        split: Callable[[Any], tuple[Any, ...]],
+        join: Callable[..., Any] | None = None,
+    ) -> None:
+        super().__init__(cls)
+        self._split, self._join = split, join or cls
+
+    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+        return self.shape, self._split(value)
+
+    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+        return Recipe(None, lambda _, parts: self._join(*parts))
+
+
+class EnumKind(ValueKind):
+    """Members are stored by name, since `auto()` renumbers them. Flags are stored as their bits."""
+
+    def take_apart(self, value: Enum) -> tuple[ValueShape, Iterable[Any]]:
+        return self.shape, (value.value if isinstance(value, Flag) else value.name,)
+
+    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+        return Recipe(None, lambda _, parts: self._member(parts[0]))
+
+    def _member(self, stored: int | str) -> object:
+        try:
+            return self.cls(stored) if isinstance(stored, int) else self.cls[stored]
+        except (KeyError, ValueError):
+            raise IncompatibleClassError(f"{self.name} has no member {stored!r}") from None
+
+
+class CollectionKind(ValueKind):
+    """A sequence or a set. `add` adds many items to it, and is None for an immutable type."""
+
+    def __init__(self, cls: type[Any], add: Callable[[Any, Any], None] | None = None) -> None:
+        super().__init__(cls)
+        self.has_identity = add is not None
+        self.is_unordered = cls in {set, frozenset}
+        self._add = add
+
+    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+        if self.cls is deque:
+            return (self.name, value.maxlen), value
+        return self.shape, value
+
+    def recipe(self, details: list[Any]) -> Recipe:
+        if self._add is None:
+            return Recipe(None, lambda _, parts: self.cls(parts))
+        return Recipe(partial(self.cls, (), *details), self._fill, step=1)
+
+    def _fill(self, value: Any, parts: list[Any]) -> Any:
+        assert self._add is not None
+        self._add(value, parts)
+        return value
+
+    def locate(self, value: Any, part: object) -> str:
+        if self.is_unordered:
+            return "{...}"
+        return next((f"[{at}]" for at, item in enumerate(value) if item is part), "")
+
+
+class BytearrayKind(ValueKind):
+    """A bytearray has one part: its bytes."""
+
+    has_identity = True
+
+    def take_apart(self, value: bytearray) -> tuple[ValueShape, Iterable[Any]]:
+        return self.shape, (bytes(value),)
+
+    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+        return Recipe(bytearray, lambda value, parts: value.__iadd__(parts[0]))
+
+
+class MappingKind(ValueKind):
+    """A dict or one of its relatives. Its parts are its keys and values in turn."""
+
+    has_identity = True
+
+    def take_apart(self, value: Mapping[Any, Any]) -> tuple[ValueShape, Iterable[Any]]:
+        return self.shape, chain.from_iterable(value.items())
+
+    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+        return Recipe(self.cls, self._fill, step=2)
+
+    def _fill(self, value: Any, parts: list[Any]) -> Any:
+        update = dict.update if self.cls is Counter else self.cls.update  # a Counter's would count
+        update(value, zip(parts[::2], parts[1::2], strict=True))
+        return value
+
+    def locate(self, value: Mapping[Any, Any], part: object) -> str:
+        return next((f"[{key!r}]" for key, item in value.items() if item is part), ".keys()")
+
+
+class DefaultdictKind(MappingKind):
+    """A defaultdict, whose factory has to be a storable type, since functions have no stable name.
+
+    Args:
+        name_of: returns the name of a storable type, or raises `UnstorableError`.
+        type_of: the inverse of `name_of`.
+    """
+
+    def __init__(self, name_of: Callable[[type], str], type_of: Callable[[str], type]) -> None:
+        super().__init__(defaultdict)
+        self._name_of, self._type_of = name_of, type_of
+
+    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+        factory = value.default_factory
+        if factory is not None and not isinstance(factory, type):
+            raise UnstorableError(
+                "a defaultdict whose factory is not a class: use one such as list or int, or a "
+                "dict with setdefault()"
+            )
+        return (self.name, factory and self._name_of(factory)), super().take_apart(value)[1]
+
+    def recipe(self, details: list[Any]) -> Recipe:
+        factory = details[0] and self._type_of(details[0])
+        return Recipe(partial(defaultdict, factory), self._fill, step=2)
+
+
+def _zone_key(zone: ZoneInfo) -> tuple[str]:
+    if not zone.key:
+        raise UnstorableError("a ZoneInfo without a key: make it from the name of its zone")
+    return (zone.key,)
+
+
+_DATE = ("year", "month", "day")
+_TIME = ("hour", "minute", "second", "microsecond", "tzinfo")
+
+STANDARD_KINDS: tuple[ValueKind, ...] = (
+    CollectionKind(tuple),
+    CollectionKind(frozenset),
+    CollectionKind(list, list.extend),
+    CollectionKind(deque, deque.extend),
+    CollectionKind(set, set.update),
+    BytearrayKind(bytearray),
+    MappingKind(dict),
+    MappingKind(OrderedDict),
+    MappingKind(Counter),
+    ScalarKind(complex, attrgetter("real", "imag")),
+    ScalarKind(Decimal, lambda value: (str(value).upper(),)),  # a context may ask for a small "e"
+    ScalarKind(Fraction, attrgetter("numerator", "denominator")),
+    ScalarKind(UUID, lambda value: (value.bytes,), lambda data: UUID(bytes=data)),
+    ScalarKind(date, attrgetter(*_DATE)),
+    ScalarKind(time, attrgetter("fold", *_TIME), lambda fold, *rest: time(*rest, fold=fold)),
+    ScalarKind(
+        datetime,
+        attrgetter("fold", *_DATE, *_TIME),
+        lambda fold, *rest: datetime(*rest, fold=fold),  # noqa: DTZ001 - the zone is in `rest`
+    ),
+    ScalarKind(timedelta, attrgetter("days", "seconds", "microseconds")),
+    ScalarKind(timezone, lambda zone: zone.__getinitargs__()),
+    ScalarKind(ZoneInfo, _zone_key),
+)
