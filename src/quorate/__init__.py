@@ -29,6 +29,16 @@ from typing import TYPE_CHECKING
 from quorate import compilation, old_paths  # noqa: F401 - first: they choose how modules are loaded
 
 if TYPE_CHECKING:
+    from quorate.classes.context import CommandContext
+    from quorate.classes.errors import (
+        IncompatibleClassError,
+        ResultLostError,
+        UnstorableError,
+        VersionNotInForceError,
+    )
+    from quorate.classes.marks import command, query, since
+    from quorate.classes.randomness import ClusterRandom
+    from quorate.classes.replicated import Replicated
     from quorate.client.clerk.asynchronous import AsyncClerk
     from quorate.client.clerk.blocking import Clerk
     from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
@@ -110,6 +120,8 @@ __all__ = [
     "Clerk",
     "ClerkError",
     "ClerkSettings",
+    "ClusterRandom",
+    "CommandContext",
     "CommandError",
     "Coordinates",
     "DistinctHandle",
@@ -120,6 +132,7 @@ __all__ = [
     "HeldLock",
     "InAsyncTransaction",
     "InTransaction",
+    "IncompatibleClassError",
     "ListHandle",
     "Listing",
     "Lock",
@@ -139,8 +152,10 @@ __all__ = [
     "PlacesHandle",
     "Position",
     "PositionTooOldError",
+    "Replicated",
     "ReplicatedMachine",
     "ReplyLostError",
+    "ResultLostError",
     "Scored",
     "ScriptError",
     "SessionExpiredError",
@@ -156,7 +171,12 @@ __all__ = [
     "TooManySessionsError",
     "Transaction",
     "UnavailableError",
+    "UnstorableError",
+    "VersionNotInForceError",
     "WrongClusterError",
+    "command",
+    "query",
+    "since",
 ]
 
 __version__: str
@@ -164,6 +184,8 @@ __version__: str
 _HOMES = (
     "client.core.errors",
     "client.core.settings",
+    "classes.errors",
+    "classes.marks",
     "client.core.clerk.pending",
     "client.clerk.handles.modes",
     "client.clerk.handles.geo",
@@ -180,6 +202,8 @@ _HOMES = (
     "client.clerk.feeds.mirrors",
     "client.clerk.blocking",
     "client.clerk.asynchronous",
+    "classes.context",
+    "classes.replicated",
     "server.replicated_machine",
 )
 """The modules that are searched for a name of `__all__`, the quickest to import first.
