@@ -15,6 +15,7 @@ _ONLY_DEFAULT = (
     "this command with that login"
 )
 _START_EMPTY = "start it with `--join` and an empty data directory"
+_START_EMBEDDED_EMPTY = "start it with the cluster= of the members, and an empty directory"
 
 
 def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str | None:
@@ -28,19 +29,31 @@ def why_not_addable(new: NodeStatus, address: str, cluster: NodeStatus) -> str |
         address: where it has answered.
         cluster: the status of a member, read after `new`.
     """
+    start_empty = _START_EMBEDDED_EMPTY if new.is_embedded else _START_EMPTY
     if new.cluster_id != cluster.cluster_id:
         return (
             f"node {new.id} at {address} belongs to cluster {new.cluster_id}, not to "
-            f"{cluster.cluster_id}: {_START_EMPTY}"
+            f"{cluster.cluster_id}: {start_empty}"
+        )
+    if (kind := _kind_of(new)) != _kind_of(cluster):
+        return (
+            f"node {new.id} at {address} replicates {kind}, and the cluster {_kind_of(cluster)}: "
+            "check the addresses, and run the same program on all nodes"
         )
     is_member = any((m.id, m.data_id) == (new.id, new.data_id) for m in cluster.members)
     if (new.members or new.last_index > 0) and not is_member:
         return (
             f"node {new.id} at {address} already has data: it belonged to another cluster with the "
             "same id, was removed from the cluster, or was being added when the leader failed; "
-            f"{_START_EMPTY}"
+            f"{start_empty}"
         )
     return None
+
+
+def _kind_of(status: NodeStatus) -> str:
+    if status.machine is not None:
+        return f"the class {status.machine.name}"
+    return "a program's state machine" if status.is_embedded else "keys"
 
 
 async def check_new_node(

@@ -3,7 +3,8 @@
 Read-only. A directory does not say how much of its log was committed, so all of it is replayed.
 """
 
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 
 from quorate.archive.date_search import DateSearch, read_head
 from quorate.archive.errors import DamageError, NoSuchPointInTimeError
@@ -18,10 +19,11 @@ from quorate.replica.calendar import Calendar
 from quorate.replica.failures import Interceptor, Place
 from quorate.replica.records import SectionHead
 from quorate.replica.replicated_state import calendar_after, decode_level
-from quorate.storage.disk import Disk
+from quorate.storage.disk import Disk, Readable
 from quorate.storage.errors import CorruptionError
 from quorate.storage.identity import load_identity
 from quorate.storage.restart import examine_log, last_index
+from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.snapshots import snapshot_name
 
 
@@ -96,6 +98,15 @@ class NodeData:
     def _read_head(self) -> SectionHead:
         with closing(self._disk.open(self._snapshot_name)) as file:
             return read_head(file, self._disk.location(self._snapshot_name))
+
+    @contextmanager
+    def open_files(self) -> Iterator[dict[str, Readable]]:
+        """Opens the snapshot and the segments of the log, and yields them by name."""
+        names = list(map(segment_name, segment_numbers(self._disk)))
+        if self.snapshot_index:
+            names.append(self._snapshot_name)
+        with ExitStack() as stack:
+            yield {name: stack.enter_context(closing(self._disk.open(name))) for name in names}
 
     def command_at(self, place: Place) -> bytes | None:
         """Returns a command of the log after the snapshot; None if there is no such command."""

@@ -60,6 +60,10 @@ _NOT_BEGUN = ErrorReply(
 _NOT_READY = ErrorReply("ERR", "the backup is not ready: wait until PROGRESS says so")
 
 
+def _refusal_of_state(reason: str) -> ErrorReply:
+    return ErrorReply("ERR", f"no snapshot can be taken: {' '.join(reason.split())}")
+
+
 @dataclass(slots=True)
 class _Download:
     """One backup.
@@ -136,7 +140,7 @@ class Backups:
                 self.jobs.append(OpenBackup(download.number))
             elif taker.has_failed and taker.snapshot_under_way is None:
                 self._end(download)
-                return _NO_SPACE
+                return _refusal_of_state(taker.refusal) if taker.refusal else _NO_SPACE
             else:
                 return [TAKING, taker.bytes_taken, 0, download.index]
         return [download.stage, download.done, download.size, download.index]

@@ -37,6 +37,7 @@ class DefaultLimit:
         settings: this node's settings.
         memory_bytes: the memory that the process may use; 0 if that is not known.
         measure: returns the statistics of the data.
+        has_keys: whether the node replicates the key/value table. No other machine has a limit.
 
     Attributes:
         is_settled: whether `advance` has nothing to do; read-only.
@@ -51,6 +52,7 @@ class DefaultLimit:
         *,
         memory_bytes: int,
         measure: Callable[[], Figures],
+        has_keys: bool = True,
     ) -> None:
         self._raft = raft
         self._gateway = gateway
@@ -61,7 +63,7 @@ class DefaultLimit:
         self._founders = {member.id for member in identity.members}
         self._index_at_start = raft.last_index
         self._is_restored = _is_first_start_with_data(identity, raft.last_index)
-        self._has_decided = not memory_bytes and self._chosen is None
+        self._has_decided = not has_keys or (not memory_bytes and self._chosen is None)
         self._computed = 0  # the limit that this node has derived from the voters, if it has
         self._wanted: int | None = None
         self._slot: ReplySlot | None = None

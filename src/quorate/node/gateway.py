@@ -20,6 +20,7 @@ from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.requests import Request
 from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.commands.context import NodeParts
+from quorate.node.commands.operators import OPERATOR_TABLE
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.wait_list import WaitList
@@ -56,6 +57,7 @@ class Gateway:
         own_session: carries the writes of plain connections.
         node: the other parts of the node, which commands use.
         timer: decides where slices end.
+        has_keys: whether the replica is the key/value table. If not, only operators are served.
 
     Attributes:
         clients: opens and closes connections, and takes their input.
@@ -72,6 +74,8 @@ class Gateway:
         node: NodeParts,
         limits: NodeLimits,
         timer: SliceTimer | None = None,
+        *,
+        has_keys: bool = True,
     ) -> None:
         self._replica = replica
         self._own_session = own_session
@@ -80,12 +84,12 @@ class Gateway:
         self._traffic = node.meter.client_traffic
         self._monitors = node.meter.monitors
         self._limits = limits
-        self._parser = Parser(COMMAND_TABLE, limits)
+        self._parser = Parser(COMMAND_TABLE if has_keys else OPERATOR_TABLE, limits)
         self._memory = ClientMemory(limits)
         self._pushes = self._memory.pushes
         self._connections: dict[int, Connection] = {}
         self._active: dict[int, Connection] = {}  # those that can make progress now
-        self._reads = ReadQueue(replica, self._memory, self._active)
+        self._reads = ReadQueue(replica, self._memory, self._active, has_keys=has_keys)
         self._reports: deque[Report] = deque()
         self._reported_at = 0
         self._reporter = Slicer(timer)  # the reply to a write may take long to encode

@@ -102,7 +102,7 @@ class Node:
         timer: SliceTimer | None = None,
     ) -> None:
         info, settings = info or NodeInfo(), settings or NodeSettings()
-        node, boot = identity.node, identity.boot
+        node, boot, has_keys = identity.node, identity.boot, service is TABLE
         self._raft_settings = msgspec.structs.replace(
             settings.raft, trailing_bytes=settings.snapshots.trailing_bytes
         )
@@ -126,6 +126,8 @@ class Node:
         )
         self.raft = self.replica.raft
         self.members = Members(self.replica, {**identity.peer_data_ids, node: info.data_id})
+        if info.is_embedded:
+            self.members.announced(node, info.data_id, info.client_address)
         self.level = ClusterLevel(
             self.replica, settings.levels, log=durable.entries, date_ms=info.started_ms, now=now
         )
@@ -151,7 +153,9 @@ class Node:
             read_origin=lambda: self.founding.final_origin,
             election_timeout_us=election_timeout_us,
         )
-        self._users = KnownUsers(users, settings.admin_password, resets_admin=settings.resets_admin)
+        self._users = KnownUsers(
+            users, settings.admin_password, resets_admin=settings.resets_admin, proposes=has_keys
+        )
         self._script_log = ScriptLog()
         self._followed: ReplicatedState[Query, Reply] | None = None
         self._machine: ServedMachine  # that of `_followed`
@@ -176,9 +180,10 @@ class Node:
             ),
             settings.limits,
             timer,
+            has_keys=has_keys,
         )
         self.gateway.level = self.level.for_clients
-        self.local = None if service is TABLE else self.gateway.new_local_calls()
+        self.local = None if has_keys else self.gateway.new_local_calls()
         self._default_limit = DefaultLimit(
             self.raft,
             self.gateway,
@@ -186,6 +191,7 @@ class Node:
             settings,
             memory_bytes=info.memory_bytes,
             measure=lambda: self.overview.figures,
+            has_keys=has_keys,
         )
         self._cache = CacheUpkeep(
             self.raft, self.gateway.node_writes, self.meter.keys, lambda: self.overview.figures
@@ -203,7 +209,7 @@ class Node:
         self._named_leader: tuple[NodeId | None, Configuration] | None = None  # in `_not_leader`
         self._not_leader = b""
         # A program that embeds its own state machine cannot move to another node.
-        self._may_shed = service is TABLE and self._forwards
+        self._may_shed = has_keys and self._forwards
         self._is_leaving = False
         self._hopeless_at: int | None = None
         self._unsaved_quarantine: Quarantine | None = None
@@ -227,6 +233,8 @@ class Node:
             date_ms: this machine's Unix time.
             now: monotonic time in microseconds.
         """
+        if hello.is_embedded:
+            self.members.announced(hello.sender, hello.data_id, hello.client_address)
         self.level.announced(hello.sender, hello.levels)
         if self.version is not None:
             self.version.announced(hello.sender, hello.machine)

@@ -323,6 +323,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
             within 10 s, and in a cluster without expiry.
         clocks: the members' clocks that it has read since its own clock last jumped.
         findings: what is wrong; None from an earlier release.
+        is_embedded: whether it runs inside a program, and has no keys.
         machine: the class that it replicates; None for any other state machine.
     """
 
@@ -392,6 +393,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     date_ms: int | None = None
     clocks: tuple[ClockStatus, ...] = ()
     findings: tuple[FindingStatus, ...] | None = None
+    is_embedded: bool = False
     snapshot_refusal: str = ""
     machine: MachineStatus | None = None
 
@@ -490,6 +492,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     peer_sockets: tuple[str, ...] = ()
     tls_mode: str = "off"
     list_certificates: Callable[[], tuple[CertificateStatus, ...]] = tuple
+    is_embedded: bool = False
 
     @property
     def client_port(self) -> int:

@@ -104,6 +104,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 def check_identity(config: ServerConfig, identity: Identity) -> None:
     """Raises `StartError` if the options contradict the data directory."""
+    _check_kind_of_data(config, identity)
     is_own = (identity.node, identity.cluster_id) == (config.node, config.initialize)
     if config.is_embedded and not is_own:
         raise WrongDirectoryError(
@@ -121,4 +122,22 @@ def check_identity(config: ServerConfig, identity: Identity) -> None:
             f"{config.data_dir} is the data directory of a node of cluster {identity.cluster_id}, "
             f"not of {config.initialize}: correct --initialize, or give the new cluster's node a "
             "directory of its own"
+        )
+
+
+def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
+    if identity.machine and not config.is_embedded:
+        raise StartError(
+            f"{config.data_dir} holds the state of {identity.machine}, and no keys: start the "
+            "program that it belongs to, or give this server a directory of its own"
+        )
+    # Embedded nodes found a cluster without client addresses, and mark a directory before they run.
+    is_of_server = (
+        any(member.client_address for member in identity.members)
+        if identity.members
+        else identity.boot > 0
+    )
+    if config.is_embedded and is_of_server and not identity.machine:
+        raise WrongDirectoryError(
+            f"{config.data_dir} belongs to a key/value server: give this node its own directory"
         )

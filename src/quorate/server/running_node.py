@@ -26,7 +26,7 @@ from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.peer_links import PeerLinks
 from quorate.storage.disk import Disk
-from quorate.storage.identity import load_identity
+from quorate.storage.identity import load_identity, save_identity
 from quorate.storage.store import Store
 from quorate.wire.announcement import COMPARISON, FEATURES
 from quorate.wire.peer_hello import Hello
@@ -50,18 +50,21 @@ def initialize_store(
     )
 
 
-def open_store(config: ServerConfig, disk: Disk, tls: NodeTls | None) -> Store:
-    """Opens the node's directory.
+def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls | None) -> Store:
+    """Opens the node's directory, and marks it if it holds the state of a program.
 
     Raises:
         CertificateError: the certificate is for another node or cluster than the directory.
-        StartError: the directory belongs to another node or cluster.
+        StartError: the directory belongs to another node or cluster, or has another kind of data.
     """
     # Checked first, because opening the store writes: it counts the start.
     identity = load_identity(disk)
     check_identity(config, identity)
     if tls is not None:
         tls.set_cluster(identity.cluster_id)
+    if config.is_embedded and not identity.machine:
+        name = "a state machine" if service.announced is None else service.announced.name
+        save_identity(disk, msgspec.structs.replace(identity, machine=name))
     return Store.open(disk, segment_size=config.segment_size)
 
 
@@ -98,7 +101,7 @@ class RunningNode:
     ) -> None:
         self.config, self.store, self.tls = config, store, tls
         self.connect_address = connect_address
-        self._peers = peers
+        self._service, self._peers = service, peers
         loop, rng = asyncio.get_running_loop(), random.Random(secrets.randbits(64))
         self._on_failure = on_failure
         with contextlib.ExitStack() as threads:
@@ -108,7 +111,7 @@ class RunningNode:
                 store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
             )
             threads.callback(self._snapshots.close)
-            self.node = self._new_node(service, process, rng)
+            self.node = self._new_node(process, rng)
             self.node.meter.disk.measure_snapshot_wait_ms = self._snapshots.measure_wait_ms
             self.links = PeerLinks(
                 self._hello(),
@@ -169,7 +172,7 @@ class RunningNode:
         self.driver.stop()
         self._on_failure(error)
 
-    def _new_node(self, service: Service, process: NodeInfo, rng: random.Random) -> Node:
+    def _new_node(self, process: NodeInfo, rng: random.Random) -> Node:
         config, store = self.config, self.store
         info = msgspec.structs.replace(
             process,
@@ -183,6 +186,7 @@ class RunningNode:
             peer_sockets=self._peers.addresses,
             tls_mode="off" if self.tls is None else self.tls.settings.mode,
             list_certificates=tuple if self.tls is None else self.tls.statuses,
+            is_embedded=config.is_embedded,
         )
         return Node(
             store.identity,
@@ -192,7 +196,7 @@ class RunningNode:
             settings=config.settings,
             raft_state_bytes=store.raft_state_bytes,
             info=info,
-            service=service,
+            service=self._service,
             users=store.users,
             quarantine=store.quarantine,
             timer=SliceClock(),
@@ -200,8 +204,7 @@ class RunningNode:
 
     def _hello(self) -> Hello:
         config, identity, raft = self.config, self.store.identity, self.node.raft
-        # An embedded node has no quarantine that an operator could end.
-        omitted = (COMPARISON,) if config.is_embedded else ()
+        omitted = (COMPARISON,) if self._service.new_hash is None else ()
         return Hello(
             cluster_id=identity.cluster_id,
             sender=identity.node,
@@ -217,4 +220,6 @@ class RunningNode:
             first_term=raft.current_term,
             first_index=raft.last_index,
             memory_bytes=config.memory.size,
+            machine=self._service.announced,
+            is_embedded=config.is_embedded,
         )

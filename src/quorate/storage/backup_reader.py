@@ -8,11 +8,11 @@ import tarfile
 from typing import NamedTuple
 
 from quorate.codec.errors import DecodeError
-from quorate.codec.origin import Origin
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.storage import identity, users_file
 from quorate.storage.disk import SECTOR_SIZE, Readable
 from quorate.storage.errors import CorruptionError, StorageError
+from quorate.storage.identity import Identity
 from quorate.storage.readables import ReadablePart, ReadingStream
 from quorate.storage.snapshot_file import check_snapshot
 
@@ -36,14 +36,12 @@ class BackupContents(NamedTuple):
     """What a backup holds.
 
     Attributes:
-        cluster_id: the id of the cluster that was backed up.
+        identity: the identity of the node that made it.
         snapshot: a snapshot file, which was not checked yet.
-        origin: the origin of the cluster.
     """
 
-    cluster_id: str
+    identity: Identity
     snapshot: Readable
-    origin: Origin
 
 
 def read_backup(file: Readable, location: str) -> BackupContents:
@@ -74,7 +72,7 @@ def read_backup(file: Readable, location: str) -> BackupContents:
         )
     if not snapshots:
         raise _cut_off(location)
-    return BackupContents(found.cluster_id, snapshots[0], found.origin)
+    return BackupContents(found, snapshots[0])
 
 
 def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:
@@ -89,7 +87,7 @@ def check_backup(file: Readable, location: str) -> tuple[str, SnapshotMetadata]:
     """
     contents = read_backup(file, location)
     try:
-        return contents.cluster_id, check_snapshot(contents.snapshot, location)
+        return contents.identity.cluster_id, check_snapshot(contents.snapshot, location)
     except CorruptionError as error:
         raise _damaged(location, f"{error.reason} in its snapshot") from error
 

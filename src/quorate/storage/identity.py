@@ -58,6 +58,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
             has no identity.
         is_outdated: whether this is a backup, or other nodes have reported that it is not the
             latest directory of its node. No node may run on it then.
+        machine: names the class or state machine of a program, if the directory holds its state.
+            The key/value table has no name, and its file does not have this field.
     """
 
     cluster_id: str
@@ -70,6 +72,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     origin: Origin = NO_ORIGIN
     is_outdated: bool = False
     format_version: int = FORMAT_VERSION
+    machine: str | msgspec.UnsetType = msgspec.UNSET
 
     def with_peer(self, node: NodeId, data_id: str) -> "Identity":
         """A copy with a new `data_id` of a peer; the identity itself if that is known already."""

@@ -58,6 +58,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         origin: the origin of its cluster. Without data, the sender may still change it
             (`node.cluster.founding`).
         machine: the class that it replicates; None for any other state machine.
+        is_embedded: whether the sender runs inside a program; false from an earlier release.
     """
 
     version: int = PROTOCOL_VERSION
@@ -80,6 +81,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     has_data: bool | None = None
     origin: Origin = NO_ORIGIN
     machine: MachineVersion | None = None
+    is_embedded: bool = False
 
     @property
     def shows_data(self) -> bool:
@@ -277,7 +279,7 @@ def refuse_reason(
     if was_removed(theirs, membership):
         return (
             f"node {they} was removed from the cluster: stop it. To have it back, start it on an "
-            f"empty data directory with `quorate serve --join`, and `quorate member add` it"
+            f"empty data directory {_way_back(mine, 'add')}"
         )
     member = membership.configuration.member(they)
     if member is not None and not member.data_id and theirs.has_joined:
@@ -291,9 +293,16 @@ def refuse_reason(
         return (
             f"node {they} has lost its data: its data directory is {theirs.data_id!r}, but the "
             f"cluster knows it by {known_data_id!r}. Start it on that directory; if it is lost, "
-            f"start it on an empty one with `quorate serve --join`, and `quorate member rejoin` it"
+            f"start it on an empty one {_way_back(mine, 'rejoin')}"
         )
     return None
+
+
+def _way_back(hello: Hello, command: str, nodes: str = "it") -> str:
+    """Continues the advice to start a node on an empty directory."""
+    if hello.is_embedded:
+        return "with admin=, which every node needs for that"
+    return f"with `quorate serve --join`, and `quorate member {command}` {nodes}"
 
 
 def _address_reason(mine: Hello, theirs: Hello) -> str | None:
@@ -325,8 +334,8 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
     return (
         f"cluster {mine.cluster_id!r} was founded twice: {first}, and {second}. Decide which data "
         "to keep. If those of the nodes that serve, stop the others, "
-        "start them on empty directories with `quorate serve --join`, and `quorate member rejoin` "
-        "them. If not, stop all nodes, and `quorate recover` a node with the right data"
+        f"start them on empty directories {_way_back(mine, 'rejoin', 'them')}. If not, stop "
+        "all nodes, and `quorate recover` a node with the right data"
     )
 
 
@@ -336,6 +345,13 @@ def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
     Versions do not count here. Each node checks its own against the log, which tells it exactly
     what is wrong.
     """
+    for program, other in ((mine, theirs), (theirs, mine)):
+        # An embedded node of an earlier release has no port for clients.
+        if program.is_embedded and not other.is_embedded and other.client_address:
+            return (
+                f"node {program.sender} is embedded in a program, and node {other.sender} is a "
+                "key/value server: check the members' addresses"
+            )
     my_class, their_class = (
         "no `Replicated` class" if hello.machine is None else f"the class {hello.machine.name}"
         for hello in (mine, theirs)
@@ -377,7 +393,7 @@ def _copy_reason(
             f"another process says that it is node {node}, on a copy of its data directory or on a "
             f"backup, which may lack what node {node} has acknowledged since: stop the one that is "
             f"refused, and start node {node} on its latest data directory. If that is lost, start "
-            "it on an empty one with `quorate serve --join`, and `quorate member rejoin` it"
+            f"it on an empty one {_way_back(theirs, 'rejoin')}"
         )
     if (
         previous is not None

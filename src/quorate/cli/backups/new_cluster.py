@@ -20,6 +20,7 @@ from quorate.protocol.levels import Since
 from quorate.raft.configuration import Member
 from quorate.replica.new_history import NewHistory
 from quorate.storage.disk import Disk
+from quorate.storage.identity import load_identity
 from quorate.storage.users_file import load_users
 
 _TOLERATED_LEAD_MS = 5_000
@@ -77,6 +78,8 @@ def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None
 
 def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> list[str]:
     """Returns lines that say how to start the node on this disk, and how other nodes join it."""
+    if load_identity(disk).machine:
+        return _next_steps_of_program(cluster_id, member, data_dir)
     client, peer, directory = member.client_address, member.peer_address, shlex.quote(str(data_dir))
     start = (
         f"start it:     quorate serve --id {member.id} --data-dir {directory} "
@@ -102,6 +105,17 @@ def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> l
         f"{start} --tls-dir tls --admin-password-file tls/admin-password",
         join,
         "without TLS:  give --insecure in place of --tls-dir, and make no certificates",
+    ]
+
+
+def _next_steps_of_program(cluster_id: str, member: Member, data_dir: Path) -> list[str]:
+    cluster, admin = f"cluster={cluster_id!r}", repr(member.client_address)
+    members = {member.id: member.peer_address}
+    own = f"node={member.id}, members={members}, admin={admin}"
+    return [
+        f"start it:     run the program with {cluster}, {own}, directory={str(data_dir)!r}",
+        f"others join:  {cluster}, join=[{admin}], each with its own admin and an empty directory",
+        f"with TLS:     make certificates for the new id: quorate cert node --cluster {cluster_id}",
     ]
 
 

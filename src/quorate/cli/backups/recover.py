@@ -124,8 +124,11 @@ def recover(
             survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
             history = NewHistory(wall_clock_ms(), least_token or 0)
             level, date_ms = NodeData(disk).level_and_date()
-            # Only a replay, which may fail, would give the last token. Tokens follow the date.
-            check_tokens(history, level=level, last_token=date_ms * 1000)
+            if not survivor.identity.machine:
+                # Only a replay, which may fail, would give the last token. Tokens follow the date.
+                check_tokens(history, level=level, last_token=date_ms * 1000)
+            elif least_token:
+                raise click.UsageError("--least-token is for key/value data: leave it out")
             if force_new_cluster:
                 assert cluster_id is not None
                 assert member is not None
@@ -148,6 +151,8 @@ def recover(
 def _show(survivor: Survivor) -> None:
     identity = survivor.identity
     click.echo(f"node {identity.node} of cluster {identity.cluster_id}, data {identity.data_id}")
+    if identity.machine:
+        click.echo(f"the state of {identity.machine}, of an embedded node")
     click.echo(f"last entry: term {survivor.last_term}, index {survivor.last_index}")
     for warning in survivor.warnings:
         click.echo(f"warning: {warning}")

@@ -14,8 +14,10 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import GUIDE, describe_failure, recover_command
 from quorate.archive.node_data import NodeData
 from quorate.archive.points_in_time import LATEST
+from quorate.archive.program_data import copy_file
 from quorate.archive.skipping import is_made, make_cluster_without
 from quorate.cli.backups.failure_search import find_failures
+from quorate.cli.backups.sources import check_has_keys
 from quorate.raft.configuration import Member
 from quorate.replica.failures import ApplyError, Place
 from quorate.replica.new_history import NewHistory
@@ -24,7 +26,6 @@ from quorate.storage.errors import DiskFullError
 
 _UNFINISHED_COPY = "old.partial"
 _INCOMPLETE = "The new cluster is not complete: start no node, and repeat this with more memory"
-_COPIED_AT_A_TIME_BYTES = 4 * 1024 * 1024
 
 
 class PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
@@ -47,6 +48,7 @@ class PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for 
 
 def check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
     """Raises `CommandFailure` unless exactly these commands of the log fail."""
+    check_has_keys(data)
     for place in places:
         if place.entry > data.last_index:
             raise CommandFailure(
@@ -115,7 +117,8 @@ def _keep_files(disk: DirectoryDisk) -> Path:
         with DirectoryDisk(unfinished, create=True) as copy:
             for name in disk.names():
                 if (directory / name).is_file():
-                    _copy_file(name, disk, copy)
+                    with closing(disk.open(name)) as file:
+                        copy_file(file, copy, name)
             copy.sync_directory()
     except DiskFullError as error:
         shutil.rmtree(unfinished, ignore_errors=True)
@@ -127,10 +130,3 @@ def _keep_files(disk: DirectoryDisk) -> Path:
     disk.rename(_UNFINISHED_COPY, kept)
     disk.sync_directory()
     return directory / kept
-
-
-def _copy_file(name: str, source: DirectoryDisk, target: DirectoryDisk) -> None:
-    with closing(source.open(name)) as old, closing(target.create(name)) as new:
-        for offset in range(0, old.size, _COPIED_AT_A_TIME_BYTES):
-            new.write_at(offset, old.read_at(offset, _COPIED_AT_A_TIME_BYTES))
-        new.sync()

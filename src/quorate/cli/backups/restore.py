@@ -2,6 +2,7 @@
 
 import contextlib
 import secrets
+from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -10,25 +11,27 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.memory import ArchiveMemory, save_memory
 from quorate.archive.new_cluster import check_is_unused, write_new_cluster
 from quorate.archive.points_in_time import PointInTime
-from quorate.archive.replay import Replay
+from quorate.archive.program_data import copy_into_new_cluster
 from quorate.cli.backups.new_cluster import (
     check_tokens,
     least_token_option,
     next_steps,
     read_new_cluster,
 )
+from quorate.cli.backups.program_sources import open_program_state
 from quorate.cli.backups.sources import (
     PointInTimeType,
+    Source,
     archive_location_of,
     cluster_id_of,
     describe_state,
+    machine_of_source,
     open_source,
     origin_of,
     replay_source,
 )
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
-from quorate.protocol.predecessor import Predecessor
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.new_history import NewHistory
 from quorate.runtime.clock import wall_clock_ms
@@ -80,6 +83,9 @@ def restore(
     The command writes the data directory of the new cluster's first node, with the keys, scripts
     and users of that time, and without sessions. Other nodes then join it. Neither the source nor
     the old cluster is changed.
+
+    The state of an embedded node is copied, without its program. --client is then the node's
+    `admin` address.
     """
     client_address, peer_address = read_new_cluster(cluster_id, client, peer)
     assert client_address is not None
@@ -101,21 +107,11 @@ def restore(
             )
         with DirectoryDisk(data_dir, create=True) as disk:
             check_is_unused(disk)
-            predecessors = origin_of(opened).lineage(old_id)
-            replay = replay_source(opened, point)
             history = NewHistory(wall_clock_ms(), least_token or 0)
-            check_tokens(history, level=replay.state.level, last_token=replay.machine.last_token)
-            lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
+            write = _copy_program_state if machine_of_source(opened) else _replay_keys
+            with _removing_new_files_at_failure(disk):
+                lines = write(disk, opened, point, cluster_id, member, history)
             archive = archive_location_of(opened)
-            _write(
-                disk,
-                replay,
-                cluster_id,
-                member,
-                archive=archive,
-                predecessors=predecessors,
-                history=history,
-            )
             lines.append(f"node {node} is the only member of the new cluster {cluster_id}")
             lines += next_steps(disk, cluster_id, member, data_dir)
     click.echo("\n".join(lines))
@@ -123,29 +119,57 @@ def restore(
         click.echo("to archive:   add --archive on every node; the old location will do")
 
 
-def _write(
+def _replay_keys(
     disk: DirectoryDisk,
-    replay: Replay,
+    source: Source,
+    point: PointInTime | None,
     cluster_id: str,
     member: Member,
-    *,
-    archive: str,
-    predecessors: tuple[Predecessor, ...],
     history: NewHistory,
-) -> None:
-    """Writes the directory. A failure removes the new files, so the command can be repeated."""
+) -> list[str]:
+    """Writes the directory from key/value data; returns lines that describe the data."""
+    old_id = cluster_id_of(source)
+    predecessors = origin_of(source).lineage(old_id)
+    replay = replay_source(source, point)
+    check_tokens(history, level=replay.state.level, last_token=replay.machine.last_token)
+    lines = [f"restored {replay.position} of cluster {old_id}", *describe_state(replay)]
+    if archive := archive_location_of(source):  # so the node reports a start without --archive
+        save_memory(disk, ArchiveMemory(archive))
+    write_new_cluster(
+        disk,
+        replay,
+        cluster_id=cluster_id,
+        member=member,
+        history=history,
+        predecessors=predecessors,
+    )
+    return lines
+
+
+def _copy_program_state(
+    disk: DirectoryDisk,
+    source: Source,
+    point: PointInTime | None,
+    cluster_id: str,
+    member: Member,
+    history: NewHistory,
+) -> list[str]:
+    """Writes the directory from the data of an embedded node; returns lines that describe it."""
+    if history.least_token:
+        raise click.UsageError("--least-token is for key/value data: leave it out")
+    with open_program_state(source, point) as state:
+        copy_into_new_cluster(
+            disk, state.files, state.identity, cluster_id=cluster_id, member=member, history=history
+        )
+        return [f"restored {state.position} of cluster {cluster_id_of(source)}", state.describe()]
+
+
+@contextlib.contextmanager
+def _removing_new_files_at_failure(disk: DirectoryDisk) -> Iterator[None]:
+    """Leaves the directory as it was, so that the command can be repeated."""
     before = set(disk.names())
     try:
-        if archive:  # so the node reports it if it is started without --archive
-            save_memory(disk, ArchiveMemory(archive))
-        write_new_cluster(
-            disk,
-            replay,
-            cluster_id=cluster_id,
-            member=member,
-            history=history,
-            predecessors=predecessors,
-        )
+        yield
     except BaseException as error:
         with contextlib.suppress(StorageError):
             # Remove the identity first: while it exists, the other files look like a node's data.

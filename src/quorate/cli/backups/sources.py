@@ -42,6 +42,7 @@ from quorate.storage.backup_reader import BackupContents
 from quorate.storage.disk import Readable
 from quorate.storage.errors import DirectoryInUseError, StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.identity import Identity
 from quorate.storage.quarantine import warning_of_quarantine
 
 
@@ -67,9 +68,8 @@ class BackupSource:
     """An open file of `quorate backup`; its snapshot was not checked yet."""
 
     location: str
-    cluster_id: str
+    identity: Identity
     snapshot: Readable
-    origin: Origin
 
     @property
     def snapshot_location(self) -> str:
@@ -182,13 +182,27 @@ def showing_progress(reader: ArchiveReader) -> Iterator[None]:
 
 
 def cluster_id_of(source: Source) -> str:
-    return source.archive.cluster_id if isinstance(source, ArchiveReader) else source.cluster_id
+    return (source.archive if isinstance(source, ArchiveReader) else source.identity).cluster_id
 
 
 def origin_of(source: Source) -> Origin:
     if isinstance(source, ArchiveReader):
         return source.archive.origin()
-    return source.identity.origin if isinstance(source, NodeData) else source.origin
+    return source.identity.origin
+
+
+def machine_of_source(source: Source) -> str:
+    """Names the class or state machine of a program; empty if the source has keys."""
+    return "" if isinstance(source, ArchiveReader) else source.identity.machine or ""
+
+
+def check_has_keys(source: Source) -> None:
+    """Refuses the state of a program, for a command that has to understand the data."""
+    if machine := machine_of_source(source):
+        raise CommandFailure(
+            f"this is the state of {machine}, which has no keys, and only its program can read it. "
+            "`quorate verify`, `restore` and `recover` without --skip work on it"
+        )
 
 
 def archive_location_of(source: Source) -> str:

@@ -14,12 +14,15 @@ from quorate.archive.reader import ArchiveReader
 from quorate.archive.replay import Replay
 from quorate.archive.verification import Findings, verify_archive
 from quorate.cli.backups.failure_search import find_failures, timeout_option
+from quorate.cli.backups.program_sources import open_program_state
 from quorate.cli.backups.sources import (
     BackupSource,
     PointInTimeType,
+    Source,
     cluster_id_of,
     describe_state,
     doubts_about_log,
+    machine_of_source,
     open_source,
     replay_source,
     show_point_in_time,
@@ -27,6 +30,8 @@ from quorate.cli.backups.sources import (
 )
 from quorate.cli.common.formatting import format_bytes
 from quorate.runtime.clock import wall_clock_ms
+
+_MADE_UP_FOR = "a file is damaged; other files hold the same data"
 
 
 @click.command()
@@ -52,13 +57,15 @@ def verify(
     It executes the whole log of an archive, and compares the state with each snapshot on the way.
     In the data directory of a stopped node, it names the commands that fail. The exit status is 1
     if a file is damaged, the archive has a gap, or a command fails. Nothing is changed, and the
-    nodes may keep archiving.
+    nodes may keep archiving. Of the state of an embedded node, only the checksums can be checked.
     """
     if since is not None and point is not None:
         raise click.UsageError("give either --since or --at")
     problem = ""
     with open_source(source) as opened:
-        if isinstance(opened, NodeData):
+        if machine_of_source(opened):
+            lines, problem = _verify_program_state(opened, point)
+        elif isinstance(opened, NodeData):
             located, remarks = opened.locate(point or LATEST, clock_ms=wall_clock_ms())
             lines, problem = _verify_directory(opened, located, timeout_s)
             show_point_in_time(point, remarks)
@@ -81,6 +88,17 @@ def verify(
     click.echo("nothing is damaged or missing")
 
 
+def _verify_program_state(source: Source, point: PointInTime | None) -> tuple[list[str], str]:
+    """Returns the report on the data of an embedded node, and the problem if there is one."""
+    kind, damage = (
+        ("data directory", source.damage) if isinstance(source, NodeData) else ("backup", ())
+    )
+    with open_program_state(source, point) as state:
+        lines = [f"{kind} of cluster {cluster_id_of(source)}: {state.position}", state.describe()]
+    lines += [f"damage: {text}" for text in damage]
+    return lines, _MADE_UP_FOR if damage else ""
+
+
 def _verify_directory(
     data: NodeData, point: PointInTime, timeout_s: float
 ) -> tuple[list[str], str]:
@@ -100,7 +118,7 @@ def _verify_directory(
     failing, state = find_failures(data, point, describe, timeout_s=timeout_s)
     lines = [*(state or ()), *(f"damage: {text}" for text in data.damage)]
     if not failing:
-        return lines, "a file is damaged; other files hold the same data" if data.damage else ""
+        return lines, _MADE_UP_FOR if data.damage else ""
     return lines, (
         f"the replay has left out {_count(len(failing), 'failing command')}: follow {GUIDE}, and "
         f"run `{recover_command(data.location, data.identity.node, failing)}`"

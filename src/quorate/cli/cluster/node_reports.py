@@ -16,6 +16,7 @@ from quorate.protocol.status import (
     ArchiveStatus,
     CertificateStatus,
     FindingStatus,
+    MachineStatus,
     MemberStatus,
     NodeStatus,
     SnapshotProgress,
@@ -39,7 +40,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         snapshot_bytes: the size of that snapshot; 0 without one.
         snapshot_age_ms: the age of that snapshot in cluster time; None without one.
         snapshot_is_lost: whether its snapshot is unreadable; it then waits for the leader's.
-        snapshot_has_failed: whether there was no disk space for the last snapshot that it began.
+        snapshot_has_failed: whether the last snapshot that it began has failed.
+        snapshot_refusal: why, if a program's state was the cause; empty for a lack of disk space.
         snapshot_taking: the progress of a snapshot that it is taking.
         snapshot_receiving: the progress of a snapshot that the leader is sending to it.
         snapshot_restoring: the progress of a snapshot that it is reading.
@@ -52,6 +54,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: the certificates that it uses for new connections.
         archive: the archive's state as the node last saw it; also None without `--archive`.
+        machine: the class of an embedded node, and its versions; also None without a class.
         findings: the problems that it reports.
         reachable: whether it has answered this machine. If not, another node may have asked it.
     """
@@ -67,6 +70,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     snapshot_age_ms: int | None = None
     snapshot_is_lost: bool | None = None
     snapshot_has_failed: bool | None = None
+    snapshot_refusal: str | None = None
     snapshot_taking: SnapshotProgress | None = None
     snapshot_receiving: SnapshotProgress | None = None
     snapshot_restoring: SnapshotProgress | None = None
@@ -79,6 +83,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     tls_mode: str | None = None
     certificates: tuple[CertificateStatus, ...] | None = None
     archive: ArchiveStatus | None = None
+    machine: MachineStatus | None = None
     findings: tuple[FindingStatus, ...] | None = None
     reachable: bool
 

@@ -141,6 +141,8 @@ def _check(status: NodeStatus, before: NodeStatus) -> None:
             "was restarted before its snapshot was complete: run the command again"
         )
     if status.snapshot_has_failed and status.snapshot_index < before.last_applied:
+        if status.snapshot_refusal:
+            raise _SnapshotError(f"cannot take a snapshot: {status.snapshot_refusal}")
         raise _SnapshotError(
             "has no room on its disk for a snapshot: free some space; it keeps its previous one, "
             "and tries again by itself"

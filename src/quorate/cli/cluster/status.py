@@ -101,6 +101,8 @@ def _print_text(seen: ClusterReport) -> None:
     reports = [msgspec.structs.replace(r, id=r.id or ids.get(r.client_address)) for r in seen.nodes]
     reports.sort(key=lambda report: (report.id is None, report.id))
     print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
+    if classes := describe_class(reports):
+        click.echo(f"\n{classes}")
     if builds := describe_builds(reports):
         click.echo(f"\n{builds}")
     if (advice := advice_on_level(reports)) is not None:
@@ -166,6 +168,23 @@ def _shown_role(report: NodeReport) -> str:
     return report.role if report.reachable else f"{report.role}, out of reach"
 
 
+def describe_class(reports: Sequence[NodeReport]) -> str:
+    """Returns a line on the class of embedded nodes and its versions; empty if there is none."""
+    machines = {report.id: report.machine for report in reports if report.machine is not None}
+    if not machines:
+        return ""
+    newest = max(machines.values(), key=lambda machine: machine.version)
+    if not newest.version:
+        return f"The class {newest.name} has no version in force yet."
+    line = f"The class {newest.name} has version {newest.version} in force."
+    if ahead := {
+        n: m.latest_version for n, m in machines.items() if m.latest_version > newest.version
+    }:
+        runs = ", ".join(f"node {node} runs {version}" for node, version in ahead.items())
+        return f"{line} It is raised when all members run the same later one: {runs}."
+    return line
+
+
 def describe_builds(reports: Sequence[NodeReport]) -> str:
     """Returns a line on which nodes run the compiled core; empty if none has answered."""
     nodes: dict[str, list[str]] = {}
@@ -222,7 +241,7 @@ def _snapshot_activities(report: NodeReport) -> list[str]:
     if report.snapshot_is_lost:
         lines.append("lost: waiting for one from the leader")
     if report.snapshot_has_failed:
-        lines.append("no room on the disk: will try again")
+        lines.append(f"{report.snapshot_refusal or 'no room on the disk'}: will try again")
     for verb, progress in (
         ("taking", report.snapshot_taking),
         ("receiving", report.snapshot_receiving),

@@ -37,7 +37,7 @@ from quorate.raft.settings import Settings
 from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.runtime.files.data_directory import naming_misplaced_data
+from quorate.replica.versions import WrongMachineError
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig
@@ -425,10 +425,8 @@ def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_:
             target=_stop_when_stdin_closes, args=(timeout_s,), name="stdin", daemon=True
         )
         stopper.start()
-    may_create = config.initialize is not None or bool(config.join)
     try:
-        with naming_misplaced_data(Path(config.data_dir), log.warning, may_create=may_create):
-            run_server(config, ctx.ensure_object(ServerEnvironment))
+        run_server(config, ctx.ensure_object(ServerEnvironment))
     except (
         CannotListenError,
         CertificateError,
@@ -436,6 +434,7 @@ def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_:
         StartError,
         StorageError,
         UnknownLevelError,
+        WrongMachineError,
     ) as error:
         raise CommandFailure(str(error)) from error
     except ApplyError as error:

@@ -12,6 +12,7 @@ from quorate.archive.points_in_time import PointInTime
 from quorate.cli.backups.download import download_backup
 from quorate.cli.backups.sources import (
     BackupSource,
+    check_has_keys,
     open_source,
     replay_source,
     warn_of_future_date,
@@ -60,6 +61,7 @@ def records_of_cluster(
 def records_of_source(source: str, point: PointInTime | None) -> Iterator[Iterator[Record]]:
     """Yields the records of a backup, or of a point in time in an archive or a data directory."""
     with open_source(source) as opened:
+        check_has_keys(opened)
         if isinstance(opened, BackupSource) and point is None:
             head = read_head(opened.snapshot, opened.snapshot_location)
             warn_of_future_date(head.time_ms + head.calendar.offset_ms)

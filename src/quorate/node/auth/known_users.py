@@ -2,7 +2,8 @@
 
 A node that was started with a password never leaves the cluster open. While `default` needs no
 password, the node acts as if it had this one, and proposes to set it. Before level 4 it cannot
-propose that, so each node has only its own.
+propose that, so each node has only its own. That also holds for an embedded node at any
+level, since a program's state machine keeps no users.
 """
 
 from quorate.kv.acl.user_changes import SetAdmin, apply_change
@@ -16,6 +17,7 @@ class KnownUsers:
         saved: what the node knew before its start. It holds until the log is applied that far.
         admin_password: the password that the node was started with.
         resets_admin: whether `default` gets that password in any case, with all permissions.
+        proposes: whether the state machine keeps users.
 
     Attributes:
         users: logins and commands are checked against these; read-only.
@@ -29,6 +31,7 @@ class KnownUsers:
         admin_password: bytes | None = None,
         *,
         resets_admin: bool = False,
+        proposes: bool = True,
     ) -> None:
         self._reported: Users | None = None
         self._replicated = saved or FIRST_USERS
@@ -36,6 +39,7 @@ class KnownUsers:
         self._admin_hash = hash_password(admin_password or b"")
         self.has_admin_password = admin_password is not None
         self._resets_admin = resets_admin
+        self._proposes = proposes
         self.admin_change: SetAdmin | None = None
         self.users = self._replicated
         self._add_admin()
@@ -67,5 +71,6 @@ class KnownUsers:
     def _add_admin(self) -> None:
         self.users, self.admin_change = self._replicated, None
         if self.has_admin_password and (self._resets_admin or self.users.is_open):
-            change = self.admin_change = SetAdmin(self._admin_hash, self._resets_admin)
+            change = SetAdmin(self._admin_hash, self._resets_admin)
+            self.admin_change = change if self._proposes else None
             self.users, _ = apply_change(self.users, change)

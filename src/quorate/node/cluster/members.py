@@ -6,7 +6,8 @@ so a command can name its member by the data id too; `node.cluster.orders` deals
 
 The leader also completes the configuration by itself: the members that a cluster is started with
 are known by their addresses only. When a member reports its data directory, the leader adds that to
-the configuration, so that all nodes agree on it.
+the configuration, so that all nodes agree on it. Embedded nodes are not given each other's ports
+for operators, so the leader also adds those, and follows their changes.
 """
 
 from collections.abc import Mapping
@@ -35,24 +36,33 @@ class Members:
         self._replica = replica
         self._raft = replica.raft
         self._data_ids = dict(data_ids)
-        self._complete: Configuration | None = None  # has every known data id
+        self._admin_ports: dict[NodeId, tuple[str, str]] = {}  # data id and address
+        self._complete: Configuration | None = None  # has all that is known
 
     def identified(self, node: NodeId, data_id: str) -> None:
         """Records the data directory of another node, which was accepted as that node."""
         self._data_ids[node] = data_id
         self._complete = None
 
+    def announced(self, node: NodeId, data_id: str, client_address: str) -> None:
+        """Records the port for operators of an embedded node; the address is empty without one."""
+        if node == self._raft.me or self._raft.configuration.member(node) is not None:
+            self._admin_ports[node] = data_id, client_address
+            self._complete = None
+
     def complete(self, now: int) -> None:
-        """Adds missing data ids to the configuration, if this node leads."""
+        """Adds missing data ids and ports to the configuration, if this node leads."""
         configuration = self._raft.configuration
         if configuration is self._complete or not self._raft.is_leader:
             return
         completed = configuration
         for member in configuration.members:
-            data_id = "" if member.data_id else self._data_ids.get(member.id, "")
-            if data_id:
+            data_id = member.data_id or self._data_ids.get(member.id, "")
+            announcer, announced = self._admin_ports.get(member.id, (None, ""))
+            client_address = announced if announcer == data_id else member.client_address
+            if (data_id, client_address) != (member.data_id, member.client_address):
                 completed = completed.with_member(
-                    Member(member.id, member.peer_address, member.client_address, data_id)
+                    Member(member.id, member.peer_address, client_address, data_id)
                 )
         if completed is configuration:
             self._complete = configuration

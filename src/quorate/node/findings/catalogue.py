@@ -4,6 +4,7 @@ from quorate.node.findings.archive import ARCHIVE
 from quorate.node.findings.cluster import CLUSTER
 from quorate.node.findings.date import DATE
 from quorate.node.findings.disk import DISK
+from quorate.node.findings.embedded import fitted
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.replicas import REPLICAS
@@ -31,7 +32,7 @@ def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
     reported = status.findings or ()
     known = {(each.name, each.subject) for each in reported}
     return reported + tuple(
-        finding.describe(occurrence, age_ms=0)
+        fitted(finding.describe(occurrence, age_ms=0), status)
         for finding in FINDINGS
         if finding.is_evident or status.findings is None
         for occurrence in finding.detect(status)

@@ -63,9 +63,15 @@ def _date_differs(status: NodeStatus) -> Iterator[Occurrence]:
             f"if the clocks are right, the cluster needs level {Since.DATE_CORRECTION} for a "
             "correction, and `quorate date` says how; else set them"
         )
+    when = "early" if ahead_ms > 0 else "late"
+    effect = (
+        "commands are given a wrong time"
+        if status.is_embedded
+        else f"keys with EXAT or EXPIREAT expire too {when}"
+    )
     yield Occurrence(
-        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of a majority, so keys "
-        f"with EXAT or EXPIREAT expire too {'early' if ahead_ms > 0 else 'late'}",
+        f"the cluster's date is {describe_difference(ahead_ms)} the clocks of a majority, so "
+        f"{effect}",
         action=action,
     )
 

@@ -58,6 +58,8 @@ def address_change(status: NodeStatus) -> Advice | None:
     is_other_node = member.data_id not in {"", status.data_id}
     if is_other_node or (member.client_address, member.peer_address) == (client, peer):
         return None
+    if status.is_embedded and member.peer_address == peer:
+        return None  # the leader follows the port for operators
     known = f"the members know this node by {member.peer_address} and {member.client_address}, but "
     everywhere = [one for one in (peer, client) if parse_address(one).is_wildcard]
     if everywhere:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.definition import Backlog
+from quorate.node.findings.embedded import fitted
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256
@@ -77,7 +78,7 @@ class FindingTracker:
                 cases[key] = self._cases.get(key) or _Case(now)
                 age_ms = cases[key].measure_age_us(occurrence.backlog, now) // 1000
                 if age_ms >= finding.delay_of(occurrence) * 1000:
-                    reported[key] = finding.describe(occurrence, age_ms=age_ms)
+                    reported[key] = fitted(finding.describe(occurrence, age_ms=age_ms), status)
         self._note_changes(reported, now)
         self._cases, self._reported = cases, reported
         return tuple(reported.values())

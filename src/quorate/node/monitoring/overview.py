@@ -309,6 +309,7 @@ class Overview:
             has_listen_options=info.has_listen_options,
             is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
             findings=(),
+            is_embedded=info.is_embedded,
             former_archive="" if server is None else server.former_archive(),
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,

@@ -120,6 +120,8 @@ class Parser:
         """Returns the error for a call that `look_up` does not find."""
         if isinstance(arguments, RefusedRequest):
             return CommandError(arguments.reason)
+        if self.table.refusal:
+            return CommandError(f"'{printable(arguments[0])}' is refused: {self.table.refusal}")
         name = arguments[0].upper()
         later = self.table.commands.get(name)
         is_blocking_pop = later is not None and "blocking" in later.flags and name.startswith(b"B")

@@ -10,9 +10,11 @@ class CommandTable:
 
     Attributes:
         commands: the latest definitions, by name in capitals, sorted.
+        refusal: if not empty, why the table has no other commands.
     """
 
-    def __init__(self, definitions: Iterable[Definition]) -> None:
+    def __init__(self, definitions: Iterable[Definition], *, refusal: str = "") -> None:
+        self.refusal = refusal
         self._definitions = sorted(definitions, key=lambda each: (each.name.upper(), each.level))
         self._by_level: dict[int, dict[bytes, Definition]] = {}
         self.commands = self.at(max([each.level for each in self._definitions]))

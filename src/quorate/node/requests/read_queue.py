@@ -27,19 +27,26 @@ class ReadQueue:
         replica: has the state.
         memory: counts the requests, and has the room for replies.
         active: the connections that can make progress now, by id. `begin_turn` reorders them.
+        has_keys: whether the state is the key/value table. No query reaches another machine.
 
     Attributes:
         wanting_room: the connections with a read that waits for room, by id; read-only.
     """
 
     def __init__(
-        self, replica: Replica[Query, Reply], memory: ClientMemory, active: dict[int, Connection]
+        self,
+        replica: Replica[Query, Reply],
+        memory: ClientMemory,
+        active: dict[int, Connection],
+        *,
+        has_keys: bool = True,
     ) -> None:
         self.wanting_room: OrderedDict[int, Connection] = OrderedDict()
         self._replica = replica
         self._jobs = replica.jobs
         self._memory = memory
         self._active = active
+        self._has_keys = has_keys
         self._quick: dict[int, Connection] = {}
         self._long: dict[int, Connection] = {}
         self._running: ReplySlot | None = None
@@ -113,8 +120,11 @@ class ReadQueue:
 
     def _answer_at_once(self, slot: ReplySlot, read: Read) -> bool:
         """Answers a quick read; returns False if it is a long one, because its reply is large."""
-        query: object = read.query  # an embedded machine has queries of its own
-        if isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
+        query: object = read.query
+        result: Reply
+        if not self._has_keys:
+            result = None  # the read of a backup, which only has to be confirmed
+        elif isinstance(query, Query) and query.max_reply_bytes > QUICK_REPLY_BYTES:
             quick = query.copy()
             quick.max_reply_bytes = QUICK_REPLY_BYTES
             result = self._replica.query(quick)

@@ -18,6 +18,7 @@ from collections.abc import Coroutine
 from contextlib import closing
 from functools import partial
 from importlib.metadata import version
+from pathlib import Path
 
 import msgspec
 
@@ -26,6 +27,7 @@ from quorate.node.service import Service
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.free_space import FreeSpace
 from quorate.server.config import ServerConfig
 from quorate.server.errors import ClusterExistsError, HealingOrderedError, StartError
@@ -103,14 +105,17 @@ class LifeCycle:
             StorageError: the data directory cannot be used, or failed while the node ran.
                 Everything that was acknowledged is durable.
         """
-        if healing.is_unfinished(self._config.data_dir):
-            healing.begin_again(self._config, self._environment)
-        rejoining.prepare_search(self._config, self._environment)
-        with contextlib.ExitStack() as stack:
-            if self._config.rejoins or self._config.is_embedded:
-                stack.enter_context(rejoining.cutting_advice_on_lost_data(self._config.node))
-            while (config := await self._run_once()) is not None:
-                self._config = config
+        config = self._config
+        may_create = config.initialize is not None or bool(config.join)
+        with (
+            rejoining.fitting_advice(config),
+            naming_misplaced_data(Path(config.data_dir), log.warning, may_create=may_create),
+        ):
+            if healing.is_unfinished(config.data_dir):
+                healing.begin_again(config, self._environment)
+            rejoining.prepare_search(config, self._environment)
+            while (following := await self._run_once()) is not None:
+                self._config = following
                 self.stop.forget_failure()
 
     async def _run_once(self) -> ServerConfig | None:
@@ -147,7 +152,7 @@ class LifeCycle:
             if may_create and not has_identity(disk):
                 cluster_id = config.initialize or await self._cluster_to_join()
                 initialize_store(config, disk, self.tls, cluster_id)
-            with closing(open_store(config, disk, self.tls)) as store:
+            with closing(open_store(config, self._service, disk, self.tls)) as store:
                 log_warnings(config, store)
                 with closing(self._new_node(store, clients, peers)) as running:
                     await self._serve(running, clients, local)

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -71,7 +72,7 @@ def embedded_config(
     )
     return ServerConfig(
         node=NodeId(node),
-        data_dir=os.fspath(directory),
+        data_dir=str(Path(directory).absolute()),
         client_address=admin or "",
         peer_address=members[node],
         members=founders,

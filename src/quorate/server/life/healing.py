@@ -80,4 +80,5 @@ def _successor_of(old: Identity) -> Identity:
         data_id=secrets.token_hex(16),
         members=(),
         origin=old.origin,
+        machine=old.machine,
     )

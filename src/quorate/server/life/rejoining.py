@@ -29,6 +29,7 @@ from quorate.raft.configuration import Member
 from quorate.server.config import ServerConfig
 from quorate.server.life.founding import has_data
 from quorate.server.process.environment import ServerEnvironment
+from quorate.storage.errors import StorageError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log
 from quorate.storage.snapshots import named_snapshots
@@ -149,21 +150,29 @@ async def _attempt(config: ServerConfig, data_id: str, access: Access) -> str:
     return await rejoin_member(leader, new, force=False, watch=lambda _status: None)
 
 
-# --------------------------------------------------------------------- the log
+# --------------------------------------------------------------------- advice
 
 
 @contextlib.contextmanager
-def cutting_advice_on_lost_data(node: int) -> Iterator[None]:
-    """Shortens the refusals by other members, which cannot know how this node is started."""
+def fitting_advice(config: ServerConfig) -> Iterator[None]:
+    """Corrects texts that say how to rejoin. Their authors cannot know how this node is started."""
 
-    def cut(record: logging.LogRecord) -> bool:
+    def cut_refusal(record: logging.LogRecord) -> bool:
         message = record.getMessage()
-        if reports_lost_data(message, node):
+        if reports_lost_data(message, config.node):
             record.msg, record.args = message.partition(". Start it on")[0], ()
         return True
 
-    log.addFilter(cut)
+    if config.rejoins:
+        log.addFilter(cut_refusal)
     try:
         yield
+    except StorageError as error:
+        if config.is_embedded and "--join" in str(error):
+            error.add_note(
+                "An embedded node needs no `quorate serve`: if all nodes have admin=, it rejoins "
+                "by itself when it is started on an empty directory"
+            )
+        raise
     finally:
-        log.removeFilter(cut)
+        log.removeFilter(cut_refusal)
