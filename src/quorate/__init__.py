@@ -98,14 +98,21 @@ if TYPE_CHECKING:
     from quorate.client.core.pipelines.subscriber import MessageGap
     from quorate.client.core.settings import ClerkSettings
     from quorate.client.redis_py.blocking import Redis as Redis
-    from quorate.server.replicated_machine import ReplicatedMachine
+    from quorate.embedded.async_handle import AsyncCaller
+    from quorate.embedded.asynchronous import AsyncEmbeddedNode
+    from quorate.embedded.blocking import EmbeddedNode
+    from quorate.embedded.errors import NodeStoppedError
+    from quorate.embedded.replicated_machine import ReplicatedMachine
+    from quorate.replica.versions import WrongMachineError
 
 __all__ = [
     "AccessError",
     "Async",
+    "AsyncCaller",
     "AsyncChanges",
     "AsyncClerk",
     "AsyncElection",
+    "AsyncEmbeddedNode",
     "AsyncHeldLock",
     "AsyncLock",
     "AsyncMirror",
@@ -127,6 +134,7 @@ __all__ = [
     "DistinctHandle",
     "ElectedLeader",
     "Election",
+    "EmbeddedNode",
     "FeedInfo",
     "HashHandle",
     "HeldLock",
@@ -143,6 +151,7 @@ __all__ = [
     "Nearby",
     "NoPermissionError",
     "NoSuchFeedError",
+    "NodeStoppedError",
     "NotExecutedError",
     "OutOfMemoryError",
     "OutcomeUnknownError",
@@ -174,6 +183,7 @@ __all__ = [
     "UnstorableError",
     "VersionNotInForceError",
     "WrongClusterError",
+    "WrongMachineError",
     "command",
     "query",
     "since",
@@ -204,7 +214,12 @@ _HOMES = (
     "client.clerk.asynchronous",
     "classes.context",
     "classes.replicated",
-    "server.replicated_machine",
+    "replica.versions",
+    "embedded.errors",
+    "embedded.async_handle",
+    "embedded.asynchronous",
+    "embedded.blocking",
+    "embedded.replicated_machine",
 )
 """The modules that are searched for a name of `__all__`, the quickest to import first.
 

@@ -125,7 +125,7 @@ class LocalCalls:
 
         Args:
             now: the present time.
-            can_submit: whether there is a leader for commands.
+            can_submit: whether the cluster takes calls. It needs a leader, for example.
             refusal: the error with which the node answers all clients while it cannot serve.
 
         Returns:
@@ -139,8 +139,9 @@ class LocalCalls:
             for _ in range(min(len(self._confirmed), MAX_QUERIES_PER_TURN)):
                 number = next(iter(self._confirmed))
                 self._answer(number, self._replica.query(self._queries[number].query))
-        if can_submit:
-            self._submit_commands(now)
+        if not can_submit:
+            return False
+        self._submit_commands(now)
         return bool(self._behind_commands) and self._request_read_indexes()
 
     def deadline(self, now: int) -> int | None:

@@ -7,21 +7,14 @@ import shutil
 from functools import partial
 
 import pytest
+from tests.embedded.shelf import QUICK
 
-from quorate import NotExecutedError, OutcomeUnknownError, ReplicatedMachine
+from quorate import NotExecutedError, ReplicatedMachine
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft import Settings
 from quorate.replica import SimpleMachine
-from quorate.replica.settings import SnapshotSettings
-from quorate.runtime.net.local_ports import free_ports
 from quorate.storage.errors import OutdatedDataError, StorageError
-
-QUICK = NodeSettings(
-    raft=Settings(heartbeat_interval_us=10_000, election_timeout_us=50_000),
-    snapshots=SnapshotSettings(max_raft_state=2**20),
-)
-"""Early elections and small segments, for tests that do not mind a change of leaders."""
 
 
 class Counter(SimpleMachine):
@@ -34,11 +27,6 @@ class Counter(SimpleMachine):
 
     def query(self, _query):
         return self.state
-
-
-@pytest.fixture
-def members():
-    return {node: f"127.0.0.1:{port}" for node, port in enumerate(free_ports(3), 1)}
 
 
 @pytest.fixture
@@ -87,7 +75,7 @@ async def test_other_nodes_go_on_without_the_leader(new_node):
         for node in nodes.values():
             await node.apply(b"1")
         assert await node.query(None) == 3
-        with pytest.raises(NotExecutedError, match="not running"):
+        with pytest.raises(NotExecutedError, match="was stopped"):
             await leader.apply(b"1")
 
 
@@ -168,7 +156,7 @@ async def test_calls_end_when_nothing_waits_for_the_nodes_end(new_node):
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0):
             await node.__aexit__(None, None, None)
-    with pytest.raises(OutcomeUnknownError, match="the node was stopped"):
+    with pytest.raises(NotExecutedError, match="node 1 was stopped"):
         await call
 
 

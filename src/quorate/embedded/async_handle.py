@@ -1,0 +1,206 @@
+"""The calls and events of a node, for asyncio. Real and simulated nodes share this code."""
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+
+from quorate.classes.replicated import Replicated
+from quorate.client.core.errors import UnavailableError
+from quorate.embedded.class_calls import ClassCalls, PreparedCall
+from quorate.embedded.events import EventListener
+from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
+from quorate.embedded.services import VersionQuery
+from quorate.node.local.call import LocalCall
+
+ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
+ResultT = TypeVar("ResultT")
+Parameters = ParamSpec("Parameters")
+
+
+class AsyncCaller(Protocol[ClassT_co]):
+    """What client code needs of a node. Such code runs on real nodes and in the simulator.
+
+    `AsyncEmbeddedNode` has the documentation of the methods.
+    """
+
+    async def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result."""
+        ...
+
+    async def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query after each change of the state, and returns its first true result."""
+        ...
+
+    def with_timeout(self, seconds: float | None) -> "AsyncCaller[ClassT_co]":
+        """Returns a caller on the same node, with this timeout for each call."""
+        ...
+
+
+def check_timeout(seconds: float | None) -> float | None:
+    """Returns a timeout, or None for none.
+
+    Raises:
+        ValueError: it is not positive.
+    """
+    if seconds is not None and not seconds > 0:  # also NaN
+        raise ValueError(f"a timeout is a positive number of seconds, or None; got {seconds!r}")
+    return None if seconds == math.inf else seconds
+
+
+class AsyncNodeHandle(Generic[ClassT_co]):
+    """The calls and events of an `AsyncEmbeddedNode`, with one timeout; only for its loop."""
+
+    def __init__(self, link: NodeLink, calls: ClassCalls, timeout_s: float | None = None) -> None:
+        self._link = link
+        self._calls = calls
+        self._timeout_s = timeout_s
+
+    def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
+        """Returns a handle on the same node, with this timeout for each call and wait."""
+        return AsyncNodeHandle(self._link, self._calls, check_timeout(seconds))
+
+    # ------------------------------------------------------------------ calls
+
+    async def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result or raises its exception.
+
+        The call waits for a leader, and is repeated until its outcome is known. A command takes
+        effect once. Calls on one node take effect in the order in which they began.
+
+        If the call is cancelled, a note on the `CancelledError` says what became of it.
+
+        Raises:
+            TypeError: the arguments do not fit the method's annotations.
+            NotExecutedError: the call had no effect and never will. It has timed out or is too
+                large, or the node does not run (`NodeStoppedError`).
+            OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
+                takes effect at most once.
+        """
+        prepared = self._calls.prepare(method, args, kwargs)
+        result: ResultT = await self._run(prepared, self._deadline())
+        return result
+
+    async def _run(self, prepared: PreparedCall, deadline: float | None) -> Any:  # noqa: ANN401
+        call, name, since = prepared
+        if since > self._calls.version:
+            # A node that does not know the method must never find it in the log.
+            asked = LocalCall(query=VersionQuery())
+            await self._link.run(asked, name, deadline=deadline)
+            self._calls.check_version(prepared, asked.result)
+        await self._link.run(call, name, deadline=deadline)
+        return self._calls.result_of(call)
+
+    def _deadline(self) -> float | None:
+        if self._timeout_s is None:
+            return None
+        return asyncio.get_running_loop().time() + self._timeout_s
+
+    # ------------------------------------------------------------------ waiting
+
+    async def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query after each change of the state, and returns its first true result.
+
+        It may miss a state that lasts only briefly. Time alone changes no state; a timer does.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        link, deadline = self._link, self._deadline()
+        prepared = self._calls.prepare(query, args, kwargs)
+        self._calls.check_query(prepared)
+        link.watch_changes()
+        while True:
+            seen = link.changes
+            again = prepared._replace(call=LocalCall(query=prepared.call.query))
+            result: ResultT = await self._run(again, deadline)
+            if result:
+                return result
+            while link.changes == seen:
+                if not await self._next_event(deadline):
+                    raise UnavailableError(f"{prepared.name} did not become true in time")
+
+    async def wait_for_leader(self) -> int:
+        """Waits until this node knows a leader, and returns its id.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        link, deadline = self._link, self._deadline()
+        while link.leader is None:
+            if not await self._next_event(deadline):
+                raise UnavailableError(f"the wait for a leader {link.describe_timeout()}")
+        return link.leader
+
+    async def _next_event(self, deadline: float | None) -> bool:
+        """Waits for the node's next event; returns False at the deadline."""
+        if not self._link.is_open:
+            raise self._link.stopped_error()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await self._link.next_event()
+        except TimeoutError:
+            return False
+        return True
+
+    # ------------------------------------------------------------------ events
+
+    @property
+    def leader(self) -> int | None:
+        """The id of the node that leads, as far as this node knows."""
+        return self._link.leader
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
+        return self._link.leader == self._link.node_id
+
+    def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
+        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
+
+        The callback may be a coroutine function, and may call the node. Its exceptions are logged.
+
+        Returns:
+            A function that removes the callback.
+        """
+        listener = EventListener(callback, backlog=MAX_LEADER_EVENTS)
+        self._link.listen_to_leader(listener)
+        return listener.remove
+
+    def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Calls back after the state has changed; once for all changes during the last callback.
+
+        The callback may be a coroutine function, and may call the node. Its exceptions are logged.
+
+        Returns:
+            A function that removes the callback.
+        """
+        listener = EventListener(callback, backlog=1)
+        self._link.listen_to_changes(listener)
+        return listener.remove

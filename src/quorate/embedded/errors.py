@@ -1,0 +1,53 @@
+"""The exception for a call that has no result. Each says truthfully what became of the call."""
+
+from quorate.client.core.errors import (
+    ClerkError,
+    NotExecutedError,
+    OutcomeUnknownError,
+    SessionExpiredError,
+    UnavailableError,
+)
+from quorate.node.local.call import CallEnding, LocalCall
+
+
+class NodeStoppedError(NotExecutedError):
+    """The node does not run, so the call was not executed.
+
+    If an error has stopped the node, such as a failed disk, that error is the `__cause__`.
+    """
+
+
+def describe_outcome(call: LocalCall) -> str:
+    """Says what became of a call. It may be read from another thread while the call goes on."""
+    ending = call.ending
+    if call.command is None:
+        return "was not answered"
+    if ending is CallEnding.ANSWERED:
+        return "was executed"
+    if ending is CallEnding.NOT_EXECUTED:
+        return "was not executed and never will be"
+    if ending is CallEnding.SESSION_EXPIRED:
+        return "was executed once or never will be"
+    return "may take effect, at most once"
+
+
+def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> ClerkError:
+    """Returns the exception for a call that was not answered.
+
+    Args:
+        call: the call.
+        name: what the message calls it.
+        reason: why it has ended.
+        is_stopped: whether the node has stopped.
+    """
+    kind: type[ClerkError]
+    if call.ending is CallEnding.SESSION_EXPIRED:
+        kind = SessionExpiredError
+        reason = "this node was cut off for so long that the cluster has forgotten the outcome"
+    elif call.command is not None and call.ending is not CallEnding.NOT_EXECUTED:
+        kind = OutcomeUnknownError
+    elif is_stopped:
+        kind = NodeStoppedError
+    else:
+        kind = UnavailableError if call.command is None else NotExecutedError
+    return kind(f"{name} {describe_outcome(call)}: {call.refusal or reason}")

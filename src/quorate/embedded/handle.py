@@ -1,0 +1,193 @@
+"""The calls and events of a node, for threads."""
+
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Concatenate, Final, Generic
+
+from quorate.embedded.async_handle import (
+    AsyncNodeHandle,
+    ClassT_co,
+    Parameters,
+    ResultT,
+    check_timeout,
+)
+from quorate.embedded.class_calls import ClassCalls
+from quorate.embedded.errors import describe_outcome, error_of
+from quorate.embedded.events import EventListener, logging_exceptions
+from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
+from quorate.embedded.node_thread import NodeThread
+from quorate.embedded.services import VersionQuery
+from quorate.node.local.call import CallEnding, LocalCall
+from quorate.runtime.background import in_background
+from quorate.runtime.clock import monotonic_us
+
+WITHDRAWAL_WAIT_S: Final = 0.2
+"""How long a call that has timed out waits to hear whether it was sent. The node may be busy."""
+
+
+class NodeHandle(Generic[ClassT_co]):
+    """The calls and events of an `EmbeddedNode`, with one timeout. Any thread may use it."""
+
+    def __init__(
+        self, link: NodeLink, calls: ClassCalls, thread: NodeThread, timeout_s: float | None = None
+    ) -> None:
+        self._link = link
+        self._calls = calls
+        self._thread = thread
+        self._timeout_s = timeout_s
+        self._on_loop: AsyncNodeHandle[ClassT_co] = AsyncNodeHandle(link, calls, timeout_s)
+
+    def with_timeout(self, seconds: float | None) -> "NodeHandle[ClassT_co]":
+        """Returns a handle on the same node, with this timeout for each call and wait."""
+        return NodeHandle(self._link, self._calls, self._thread, check_timeout(seconds))
+
+    # ------------------------------------------------------------------ calls
+
+    def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result or raises its exception.
+
+        The call waits for a leader, and is repeated until its outcome is known. A command takes
+        effect once. Calls on one node take effect in the order in which they began.
+
+        After Ctrl-C, a note on the `KeyboardInterrupt` says what became of the call.
+
+        Raises:
+            TypeError: the arguments do not fit the method's annotations.
+            NotExecutedError: the call had no effect and never will. It has timed out or is too
+                large, or the node does not run (`NodeStoppedError`).
+            OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
+                takes effect at most once.
+        """
+        call, name, since = prepared = self._calls.prepare(method, args, kwargs)
+        deadline = None if self._timeout_s is None else monotonic_us() / 1e6 + self._timeout_s
+        if since > self._calls.version:
+            # A node that does not know the method must never find it in the log.
+            asked = LocalCall(query=VersionQuery())
+            self._run(asked, name, deadline)
+            self._calls.check_version(prepared, asked.result)
+        self._run(call, name, deadline)
+        result: ResultT = self._calls.result_of(call)
+        return result
+
+    def _run(self, call: LocalCall, name: str, deadline: float | None) -> None:
+        """Makes a call, and returns when it is answered."""
+        self._thread.check_caller()
+        ended = threading.Lock()  # several times as quick as a future
+        ended.acquire()
+        call.waiter = ended.release
+        left_s = -1 if deadline is None else max(0, deadline - monotonic_us() / 1e6)
+        try:
+            if not self._thread.post(partial(self._link.add, call)):
+                call.ending = CallEnding.NOT_EXECUTED
+                ended.release()
+            has_ended = ended.acquire(timeout=min(left_s, threading.TIMEOUT_MAX))
+        except BaseException as interruption:
+            self._withdraw(call)
+            interruption.add_note(f"{name} {describe_outcome(call)}")
+            raise
+        reason = None if has_ended else self._withdraw(call)
+        if call.ending is CallEnding.ANSWERED:
+            return
+        if reason is None:
+            raise self._link.error_of(call, name)
+        raise error_of(call, name, reason, is_stopped=False)
+
+    def _withdraw(self, call: LocalCall) -> str:
+        """Withdraws a call, and waits briefly for its ending; returns why it had none before."""
+        reason = f"timed out, because node {self._link.node_id} is busy"
+        withdrawn = threading.Event()
+
+        def withdraw() -> None:
+            nonlocal reason
+            self._link.withdraw(call)
+            reason = self._link.describe_timeout()
+            withdrawn.set()
+
+        if self._thread.post(withdraw):
+            withdrawn.wait(WITHDRAWAL_WAIT_S)
+        return reason
+
+    # ------------------------------------------------------------------ waiting
+
+    def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query after each change of the state, and returns its first true result.
+
+        It may miss a state that lasts only briefly. Time alone changes no state; a timer does.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        return self._thread.run(lambda: self._on_loop.wait_until(query, *args, **kwargs))
+
+    def wait_for_leader(self) -> int:
+        """Waits until this node knows a leader, and returns its id.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        return self._thread.run(self._on_loop.wait_for_leader)
+
+    # ------------------------------------------------------------------ events
+
+    @property
+    def leader(self) -> int | None:
+        """The id of the node that leads, as far as this node knows."""
+        return self._on_loop.leader
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
+        return self._on_loop.is_leader
+
+    def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
+        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
+
+        The callback runs in a thread of its own, and may block or call the node. Its exceptions
+        are logged.
+
+        Returns:
+            A function that removes the callback.
+        """
+        listener = EventListener(_in_a_thread(callback), backlog=MAX_LEADER_EVENTS)
+        self._thread.post_or_call(partial(self._link.listen_to_leader, listener))
+        return listener.remove
+
+    def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Calls back after the state has changed; once for all changes during the last callback.
+
+        The callback runs in a thread of its own, and may block or call the node. Its exceptions
+        are logged.
+
+        Returns:
+            A function that removes the callback.
+        """
+        listener = EventListener(_in_a_thread(callback), backlog=1)
+        self._thread.post_or_call(partial(self._link.listen_to_changes, listener))
+        return listener.remove
+
+
+def _in_a_thread(callback: Callable[..., object]) -> Callable[..., Awaitable[None]]:
+    if inspect.iscoroutinefunction(callback):
+        raise TypeError("the callback is a coroutine function, which needs an AsyncEmbeddedNode")
+
+    def run(*arguments: object) -> None:
+        with logging_exceptions():
+            callback(*arguments)
+
+    return lambda *arguments: in_background(partial(run, *arguments))

@@ -1,0 +1,121 @@
+"""The thread and event loop of an `EmbeddedNode`, and the way of other threads into it."""
+
+import asyncio
+import concurrent.futures
+import threading
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+import uvloop
+
+from quorate.embedded.link import NodeLink
+
+ResultT = TypeVar("ResultT")
+
+
+class NodeThread:
+    """Runs jobs of other threads on an event loop, in order. Every accepted job is run."""
+
+    def __init__(self, link: NodeLink) -> None:
+        self._link = link
+        self._lock = threading.RLock()  # a signal handler may interrupt the thread that holds it
+        self._loop: asyncio.AbstractEventLoop | None = None  # None while no jobs are accepted
+        self._jobs: list[Callable[[], object]] = []
+        self._thread: threading.Thread | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def start(self) -> None:
+        """Starts the thread. It is a daemon, so that it does not keep the program alive."""
+        if self._loop is not None:
+            raise RuntimeError(f"node {self._link.node_id} has been started already")
+        loop = uvloop.new_event_loop()
+        name = f"quorate node {self._link.node_id}"
+        self._thread = threading.Thread(target=self._serve, args=(loop,), name=name, daemon=True)
+        self._thread.start()
+        self._loop = loop
+
+    def stop(self, last: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Runs `last`, which has to end all waits of other threads, and then ends the thread."""
+
+        async def finish() -> None:
+            try:
+                await last()
+            finally:
+                with self._lock:
+                    self._loop = None
+                self._run_jobs()
+                await asyncio.gather(*(self._tasks - {asyncio.current_task()}))
+                asyncio.get_running_loop().stop()
+
+        self.check_caller()
+        thread = self._thread
+        self.post(lambda: self._start_task(finish()))
+        if thread is not None:
+            thread.join()
+
+    def disown(self) -> None:
+        """Accepts no more jobs, because this is a forked process, where the thread is missing."""
+        self._lock = threading.RLock()
+        self._loop = self._thread = None
+
+    def check_caller(self) -> None:
+        """Raises `RuntimeError` in the node's own thread, which would wait for itself."""
+        if threading.current_thread() is self._thread:
+            raise RuntimeError("a command or query cannot use its node: call methods of `self`")
+
+    def post(self, job: Callable[[], object]) -> bool:
+        """Has the loop call `job`; returns False if the thread does not run."""
+        with self._lock:
+            if self._loop is None:
+                return False
+            if not self._jobs:  # one wake-up serves all jobs that arrive until the loop runs
+                self._loop.call_soon_threadsafe(self._run_jobs)
+            self._jobs.append(job)
+            return True
+
+    def post_or_call(self, job: Callable[[], object]) -> None:
+        """Has the loop call `job`, or calls it at once if the thread does not run."""
+        with self._lock:
+            if not self.post(job):
+                job()
+
+    def run(self, work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
+        """Runs a coroutine on the loop, and returns its result. Ctrl-C cancels it.
+
+        Raises:
+            NodeStoppedError: the thread does not run.
+        """
+        self.check_caller()
+        outcome: concurrent.futures.Future[ResultT] = concurrent.futures.Future()
+        tasks: list[asyncio.Task[None]] = []
+
+        async def report() -> None:
+            try:
+                outcome.set_result(await work())
+            except BaseException as error:  # noqa: BLE001 - raised in the waiting thread
+                outcome.set_exception(error)
+
+        try:
+            if not self.post(lambda: tasks.append(self._start_task(report()))):
+                raise self._link.stopped_error()
+            return outcome.result()
+        finally:
+            if not outcome.done():
+                self.post(lambda: [task.cancel() for task in tasks])
+
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _run_jobs(self) -> None:
+        with self._lock:
+            jobs, self._jobs = self._jobs, []
+        for job in jobs:
+            job()
+
+    @staticmethod
+    def _serve(loop: asyncio.AbstractEventLoop) -> None:
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.get_loop().run_forever()

@@ -1,0 +1,107 @@
+"""Runs the life cycle of a node as a task of the running loop, and keeps its link attached."""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Iterator
+
+from quorate.embedded import forks
+from quorate.embedded.link import NodeLink
+from quorate.node.service import Service
+from quorate.protocol.status import NodeInfo, NodeStatus
+from quorate.replica.failures import ApplyError
+from quorate.server.config import ServerConfig
+from quorate.server.life.cycle import LifeCycle
+from quorate.server.running_node import RunningNode
+
+_log = logging.getLogger("quorate")
+
+
+class NodeRunner:
+    """Starts and stops one node. It can be started again after it has stopped.
+
+    Attributes:
+        config: the node's addresses and settings.
+        link: takes the calls of the program.
+    """
+
+    def __init__(self, config: ServerConfig, service: Service) -> None:
+        self.config = config
+        self.link = NodeLink(config.node)
+        self._service = service
+        self._running: tuple[LifeCycle, asyncio.Task[None]] | None = None
+
+    async def start(self) -> None:
+        """Returns when the node has its ports and its directory. It need not have a leader."""
+        if self._running is not None:
+            raise RuntimeError(f"node {self.config.node} has been started already")
+        life = LifeCycle(self.config, self._service, self)
+        self.link.open()
+        task = asyncio.create_task(self._run(life), name=f"quorate node {self.config.node}")
+        self._running = life, task
+        opened = asyncio.create_task(life.opened.wait())
+        try:
+            await asyncio.wait((task, opened), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            opened.cancel()
+            if not life.opened.is_set():  # it has failed, or this wait was cancelled
+                await self.stop()
+        if self.link.failure is not None and not life.opened.is_set():
+            raise self.link.failure
+
+    async def stop(self) -> None:
+        """Lets calls finish, hands leadership over, and stops the node; at once if cancelled."""
+        if self._running is None:
+            return
+        life, task = self._running
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.config.settings.limits.command_timeout_us / 1e6):
+                    await self.link.drain()
+            life.stop.signal()
+            await asyncio.wait((task,))
+        except asyncio.CancelledError:
+            task.cancel()
+            await asyncio.wait((task,))
+            raise
+        finally:
+            self._running = None
+            self.link.cancel_callbacks()
+
+    async def status(self) -> NodeStatus:
+        """Describes the node, as soon as it runs."""
+        while (node := self.link.node) is None:
+            if not self.link.is_open:
+                raise self.link.stopped_error()
+            await self.link.next_event()
+        return node.status()
+
+    async def _run(self, life: LifeCycle) -> None:
+        failure: BaseException | None = None
+        try:
+            with forks.disowned_in_children(self._disown):
+                await life.run()
+        except Exception as error:  # noqa: BLE001 - every call reports it
+            if life.opened.is_set():  # else `start` raises it
+                _log.error("node %d has stopped: %s", self.config.node, error, exc_info=error)
+            # The program knows the exceptions of its own code.
+            failure = error.original if isinstance(error, ApplyError) else error
+        finally:
+            self.link.close(failure)
+
+    def _disown(self) -> None:
+        """Lets go of the node in a forked process, where it must neither run nor be stopped."""
+        node, self._running = self.link.node, None
+        self.link.disown()
+        info = NodeInfo() if node is None else node.overview.info
+        forks.release_descriptors(self.config.data_dir, (*info.peer_sockets, *info.client_sockets))
+
+    @contextlib.contextmanager
+    def attached(self, running: RunningNode) -> Iterator[None]:
+        """Passes the program's calls to a node while it runs."""
+        running.driver.after_turn = self.link.after_turn
+        self.link.attach(running.node, running.driver.calls_changed)
+        try:
+            yield
+        finally:
+            self.link.detach()

@@ -1,0 +1,112 @@
+"""Makes a program's class or state machine a `Service` that a node can replicate."""
+
+import logging
+from collections.abc import Callable, Iterator
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from quorate.classes.calls import QueryCall
+from quorate.classes.host import ClassHost, Incident
+from quorate.classes.machine import ClassMachine
+from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.settings import DEFAULT_SETTINGS
+from quorate.kv.figures import Figures
+from quorate.node.service import Service
+from quorate.replica.state_machine import StateMachine
+from quorate.wire.resp_reply import RespVersion, encode_reply
+
+QueryT = TypeVar("QueryT")
+ResultT = TypeVar("ResultT")
+
+_log = logging.getLogger("quorate")
+
+
+class VersionQuery:
+    """A query for the version of the class that is in force."""
+
+
+class QueryFailure(msgspec.Struct, frozen=True):
+    """The answer to a query for which a state machine has raised this error."""
+
+    error: Exception
+
+
+def class_service(host: ClassHost) -> Service:
+    """Returns the service that replicates a class."""
+    return Service(lambda: ServedClass(host), _encode_machine_reply)
+
+
+def machine_service(new_machine: Callable[[], StateMachine[Any, Any]]) -> Service:
+    """Returns the service that replicates a state machine."""
+    return Service(lambda: _ServedMachine(new_machine()), _encode_machine_reply)
+
+
+def log_incident(incident: Incident) -> None:
+    """Logs a mistake of a class that no caller gets as an exception."""
+    _log.error("%s", incident, exc_info=incident.error)
+
+
+def as_bytes(data: bytes | bytearray | memoryview) -> bytes:
+    """Accepts a bytearray or a memoryview too, which the compiled core would refuse."""
+    return data if isinstance(data, bytes) else bytes(memoryview(data))
+
+
+class _WithoutKeys:
+    """The part of a `ServedMachine` that only the key/value table needs."""
+
+    def listen(self) -> None:
+        """Does nothing: such a machine has no events."""
+
+    def report_keys(self, interest: KeyInterest) -> None:
+        """Does nothing: such a machine has no keys."""
+
+    def count_keys(self, counts: KeyCounts) -> None:
+        """Does nothing: such a machine has no keys."""
+
+    def take_events(self) -> tuple[()]:
+        return ()
+
+    def figures(self, *, is_entry_open: bool) -> Figures:  # noqa: ARG002 - it has no keys
+        return Figures([], 0, DEFAULT_SETTINGS)
+
+
+class ServedClass(ClassMachine, _WithoutKeys):
+    """A program's class on a node."""
+
+    def query(self, query: QueryCall | VersionQuery, /) -> Any:  # noqa: ANN401 - by the query
+        """Returns the reply to a query of the class, or the version in force."""
+        return self.version if isinstance(query, VersionQuery) else super().query(query)
+
+
+class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
+    """A program's machine. An error in `query` goes to the caller, and does not stop the node."""
+
+    def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
+        self._machine = machine
+
+    def apply(self, command: bytes) -> bytes:
+        return as_bytes(self._machine.apply(command))
+
+    def query(self, query: QueryT, /) -> ResultT | QueryFailure:
+        try:
+            return self._machine.query(query)
+        except Exception as error:  # noqa: BLE001 - passed on to the caller
+            return QueryFailure(error)
+
+    def snapshot(self) -> Iterator[bytes]:
+        return map(as_bytes, self._machine.snapshot())
+
+    def restore(self, section: bytes) -> None:
+        self._machine.restore(section)
+
+    def dismantle(self) -> Iterator[None]:
+        return self._machine.dismantle()
+
+    def digest(self) -> bytes:
+        return self._machine.digest()
+
+
+def _encode_machine_reply(reply: bytes, _version: RespVersion) -> bytes:
+    return encode_reply(reply, 2)
