@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
 from functools import partial
 from itertools import islice
+from queue import SimpleQueue
 from typing import TypeVar
 
 ItemT = TypeVar("ItemT")
@@ -16,8 +17,8 @@ READ_AHEAD = 8
 """How many items `map_ahead` works on at a time."""
 
 
-def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
-    """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
+def _as_job(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
+    """Returns a function for a thread, and the future that gets the outcome of the work."""
     future: Future[ResultT] = Future()
     future.set_running_or_notify_cancel()
 
@@ -27,8 +28,45 @@ def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
         except BaseException as error:  # noqa: BLE001 - raised by the future
             future.set_exception(error)
 
-    threading.Thread(target=run, name="background", daemon=True).start()
+    return run, future
+
+
+def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
+    """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
+    job, future = _as_job(work)
+    threading.Thread(target=job, name="background", daemon=True).start()
     return future
+
+
+class WorkerThread:
+    """Runs pieces of work one after another, in a thread that begins with the first one.
+
+    An executor refuses work once the main thread has ended, while other threads of a program may
+    still use its node, and the node has yet to be closed.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+
+    def submit(self, work: Callable[[], ResultT]) -> "Future[ResultT]":
+        """Runs the work after all earlier work."""
+        if self._thread.ident is None:
+            self._thread.start()
+        job, future = _as_job(work)
+        self._jobs.put(job)
+        return future
+
+    def close(self, *, waits: bool) -> None:
+        """Ends the thread after the work that was submitted."""
+        self._jobs.put(None)
+        if waits and self._thread.is_alive():
+            self._thread.join()
+
+    def _run(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            job()
+            del job  # or its data would stay in memory until the next one
 
 
 def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from typing import TypeVar
 
+from quorate.runtime.background import WorkerThread
 from quorate.storage.errors import StorageError
 
 ResultT = TypeVar("ResultT")
@@ -27,7 +28,7 @@ class DiskThread:
         on_failure: Callable[[StorageError], None],
     ) -> None:
         self._loop = loop
-        self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
+        self._worker = WorkerThread(name)
         self._on_failure = on_failure
         self._is_closed = False
         self._unfinished = 0
@@ -42,13 +43,13 @@ class DiskThread:
         if not self._unfinished:
             self._began_at = self._loop.time()
         self._unfinished += 1
-        future = self._executor.submit(work)
+        future = self._worker.submit(work)
         future.add_done_callback(lambda done: self._call_soon(done, then))
 
     def close(self) -> None:
         """Waits for the work in progress, and drops its result."""
         self._is_closed = True
-        self._executor.shutdown()
+        self._worker.close(waits=True)
 
     def _call_soon(self, done: "Future[ResultT]", then: Callable[[ResultT], None]) -> None:
         if not self._loop.is_closed():

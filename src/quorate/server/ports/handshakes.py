@@ -12,10 +12,11 @@ import asyncio
 import ssl
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Protocol, cast
 
 from quorate.node.auth.failed_logins import origin_of
+from quorate.runtime.background import WorkerThread
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.tcp import acknowledge_now
 from quorate.runtime.tls.failures import describe_failure
@@ -74,7 +75,7 @@ class Handshakes:
         self._waiting = _ByOrigin()  # those with input
         self._credit_us = float(MAX_CREDIT_US)
         self._credited_at = monotonic_us()
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="handshakes")
+        self._thread = WorkerThread("handshakes")
         self._working: asyncio.Task[None] | None = None
 
     def new_protocol(self) -> asyncio.BaseProtocol:
@@ -87,7 +88,7 @@ class Handshakes:
             self._pending.take_in_turn().abort()
         if self._working is not None:
             self._working.cancel()
-        self._thread.shutdown(wait=False)
+        self._thread.close(waits=False)
         self._is_closed = True
 
     def add(self, handshake: "_Handshake") -> None:
@@ -112,11 +113,10 @@ class Handshakes:
             self._working.add_done_callback(report_failure)
 
     async def _work(self) -> None:
-        loop = asyncio.get_running_loop()
         while self._waiting:
             count = min(BATCH_STEPS, len(self._waiting))
             batch = [self._waiting.take_in_turn() for _ in range(count)]
-            used_us = await loop.run_in_executor(self._thread, _compute, batch)
+            used_us = await asyncio.wrap_future(self._thread.submit(partial(_compute, batch)))
             for handshake in batch:
                 handshake.finish_step()
             now = monotonic_us()
