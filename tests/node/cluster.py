@@ -17,6 +17,7 @@ import msgspec
 from quorate.codec.peer import decode_message, encode_message
 from quorate.node.limits import NodeLimits
 from quorate.node.node import Node
+from quorate.node.service import TABLE
 from quorate.node.settings import NodeSettings
 from quorate.protocol.status import NodeInfo
 from quorate.raft.configuration import Member, NodeId
@@ -208,6 +209,7 @@ class Server(SimulatedServer):
             users=store.users,
             quarantine=store.quarantine,
             timer=cluster.timer,
+            service=cluster.service,
         )
         return MemoryDriver(node, store, self.clock, self._transmit)
 
@@ -341,6 +343,7 @@ class Cluster(SimulatedCluster):
         memories: the bytes of memory that each node may use, by id; unknown by default.
         timer: ends the slices of long commands; without one, they do not pause.
         features: the features that all nodes announce.
+        service: what the nodes replicate.
     """
 
     def __init__(  # noqa: PLR0913 - keywords with defaults
@@ -357,7 +360,9 @@ class Cluster(SimulatedCluster):
         memories=None,
         timer=None,
         features=(),
+        service=TABLE,
     ):
+        self.service = service
         self.features = features
         self.memories = memories or {}
         self.timer = timer
