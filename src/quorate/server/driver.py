@@ -365,6 +365,9 @@ class Driver:
                 self._run_turn(submits=not waits)
             except Exception as error:  # noqa: BLE001 - reported
                 self._report_failure(error)
+            except BaseException as interruption:  # Ctrl-C: a program may run its loop again
+                self._report_failure(RuntimeError(f"{interruption!r} has interrupted the node"))
+                raise
 
     def _report_failure(self, error: Exception) -> None:
         self.stop()  # an entry may have been applied in part
