@@ -148,3 +148,9 @@ async def test_a_new_cluster_takes_commands_of_its_version_at_once(make):
     newer = release_2()
     async with make(AsyncEmbeddedNode, cls=newer) as node:
         await node.call(newer.clear)
+
+
+async def test_a_call_from_another_loop_is_refused(make):
+    async with make(AsyncEmbeddedNode) as node:
+        with pytest.raises(RuntimeError, match="runs on another event loop"):
+            await asyncio.to_thread(asyncio.run, node.call(Shelf.count))

@@ -78,6 +78,18 @@ def test_a_command_cannot_call_its_node(make, hooks):
             node.call(Shelf.run_hooks)
 
 
+def test_an_interrupted_command_stops_the_node_since_its_state_is_half_changed(make, hooks):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    hooks.append(interrupt)
+    with make(EmbeddedNode) as node:
+        with pytest.raises(OutcomeUnknownError, match="KeyboardInterrupt"):
+            node.call(Shelf.run_hooks)
+        with pytest.raises(NodeStoppedError):
+            node.call(Shelf.count)
+
+
 def test_callbacks_may_block_and_call_the_node(make):
     events, may_end = queue.Queue(), threading.Event()
     node = make(EmbeddedNode)

@@ -7,6 +7,7 @@ which is replaced when it is healed or rejoins its cluster.
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from quorate.client.core.errors import ClerkError
@@ -30,6 +31,7 @@ class _Attached:
     def __init__(self, node: Node, request_turn: Callable[[], None]) -> None:
         assert node.local is not None, "the node is embedded"
         self.node = node
+        self.loop = asyncio.get_running_loop()
         self.calls: LocalCalls = node.local
         self.request_turn = request_turn
         self.wait_log = WaitLog(node)
@@ -88,10 +90,12 @@ class NodeLink:
 
     def withdraw(self, call: LocalCall) -> None:
         """Gives a call its ending at once; see `LocalCalls.withdraw`."""
-        if call in self._held:
-            del self._held[call]
+        if call.ending is not None:
+            return
+        if self._attached is None or call.number == 0:  # Ctrl-C may have come before `add`
+            self._held.pop(call, None)
             call.ending = CallEnding.NOT_EXECUTED
-        elif self._attached is not None:
+        else:
             self._attached.calls.withdraw(call)
             self._attached.request_turn()  # queries may have waited behind it
 
@@ -102,8 +106,13 @@ class NodeLink:
             ClerkError: it was not answered; see `quorate.embedded.errors`.
         """
         loop = asyncio.get_running_loop()
+        if self.is_open and self._attached is not None and self._attached.loop is not loop:
+            raise RuntimeError(
+                f"node {self.node_id} runs on another event loop: call it from that loop, or use "
+                "an EmbeddedNode, which any thread may call"
+            )
         ended: asyncio.Future[None] = loop.create_future()
-        call.waiter = lambda: ended.done() or ended.set_result(None)
+        call.waiter = partial(_complete, ended)
         self.add(call)
         timer = None if deadline is None else loop.call_at(deadline, call.waiter)
         try:
@@ -290,6 +299,11 @@ class NodeLink:
         while self._held:
             self.add(self._held.popitem(last=False)[0])
         self._wake_waiters()
+
+
+def _complete(ended: "asyncio.Future[None]") -> None:
+    if not ended.done():
+        ended.set_result(None)
 
 
 def _still_listening(listeners: list[EventListener]) -> list[EventListener]:

@@ -2,8 +2,10 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import threading
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, TypeVar
 
 import uvloop
@@ -11,6 +13,7 @@ import uvloop
 from quorate.embedded.link import NodeLink
 
 ResultT = TypeVar("ResultT")
+Work = Callable[[], Coroutine[Any, Any, None]]
 
 
 class NodeThread:
@@ -23,6 +26,7 @@ class NodeThread:
         self._jobs: list[Callable[[], object]] = []
         self._thread: threading.Thread | None = None
         self._tasks: set[asyncio.Task[None]] = set()
+        self._requests_to_stop: asyncio.Queue[Work] = asyncio.Queue()
 
     def start(self) -> None:
         """Starts the thread. It is a daemon, so that it does not keep the program alive."""
@@ -31,25 +35,15 @@ class NodeThread:
         loop = uvloop.new_event_loop()
         name = f"quorate node {self._link.node_id}"
         self._thread = threading.Thread(target=self._serve, args=(loop,), name=name, daemon=True)
+        self._requests_to_stop = asyncio.Queue()
         self._thread.start()
         self._loop = loop
 
-    def stop(self, last: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    def stop(self, last: Work) -> None:
         """Runs `last`, which has to end all waits of other threads, and then ends the thread."""
-
-        async def finish() -> None:
-            try:
-                await last()
-            finally:
-                with self._lock:
-                    self._loop = None
-                self._run_jobs()
-                await asyncio.gather(*(self._tasks - {asyncio.current_task()}))
-                asyncio.get_running_loop().stop()
-
         self.check_caller()
         thread = self._thread
-        self.post(lambda: self._start_task(finish()))
+        self.post(partial(self._requests_to_stop.put_nowait, last))
         if thread is not None:
             thread.join()
 
@@ -115,7 +109,20 @@ class NodeThread:
         for job in jobs:
             job()
 
-    @staticmethod
-    def _serve(loop: asyncio.AbstractEventLoop) -> None:
+    def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
         with asyncio.Runner(loop_factory=lambda: loop) as runner:
-            runner.get_loop().run_forever()
+            main = runner.get_loop().create_task(self._run_until_stopped())
+            while not main.done():
+                # The program's code may raise these. Other threads still wait for answers.
+                with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                    loop.run_until_complete(main)
+
+    async def _run_until_stopped(self) -> None:
+        last = await self._requests_to_stop.get()
+        try:
+            await last()
+        finally:
+            with self._lock:
+                self._loop = None
+            self._run_jobs()
+            await asyncio.gather(*self._tasks, return_exceptions=True)

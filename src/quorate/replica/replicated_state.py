@@ -21,6 +21,7 @@ from quorate.replica.calendar import Calendar
 from quorate.replica.new_history import NewHistory
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
+from quorate.replica.session import Session
 from quorate.replica.sessions import SessionTable
 from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
 from quorate.replica.versions import declare
@@ -172,6 +173,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def sessions(self) -> int:
         """How many sessions there are."""
         return len(self._sessions)
+
+    def expired_session(self, session_id: int) -> Session | None:
+        """Returns a node session as it was when it expired, if this state has seen that."""
+        return self._sessions.expired_session(session_id)
 
     @property
     def time_ms(self) -> int:

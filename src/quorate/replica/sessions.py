@@ -13,7 +13,7 @@ lost write holds back the later ones.
 """
 
 import hashlib
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from typing import Final
 from weakref import ReferenceType, ref
@@ -44,6 +44,9 @@ from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
 FREED_PER_STEP: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""
+
+EXPIRED_KEPT: Final = 32
+"""How many expired sessions of nodes are kept for `SessionTable.expired_session`."""
 
 MAX_REPLY_BYTES = 64 * 1024 * 1024
 """From level 2 on, the limit on the total length of the stored replies of all clients."""
@@ -103,6 +106,7 @@ class SessionTable:
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
+        self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT)  # not part of the state
         self._all_live_until_ms = -1  # no session expires up to this time
         self._reply_bytes = 0  # stored in the sessions of clients
         self._replies = 0  # the number of those replies
@@ -142,6 +146,18 @@ class SessionTable:
             self._all_live_until_ms = longest_idle.last_active_ms + self._limits.ttl_ms
             if time_ms > self._all_live_until_ms:
                 self._end(longest_idle)
+                if longest_idle.is_ordered:
+                    self._expired.append(longest_idle)
+
+    def expired_session(self, session_id: int) -> Session | None:
+        """Returns a node session as it was when it expired; None if this table has not seen that.
+
+        Snapshots do not hold such sessions, so no entry may depend on the result.
+        """
+        for session in self._expired:
+            if session.id == session_id:
+                return session
+        return None
 
     def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
         """Evicts idle sessions with many replies until the overhead of all replies fits.

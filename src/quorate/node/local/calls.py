@@ -42,6 +42,7 @@ class LocalCalls:
         self._commands = commands
         self._last_number = 0
         self._can_submit = False
+        self._catch_up: int | None = None  # the number of a read for the commands in doubt
         self._finished: list[LocalCall] = []
         # All unanswered queries by number, and those of them that are at each stage.
         self._queries: OrderedDict[int, LocalCall] = OrderedDict()
@@ -84,6 +85,7 @@ class LocalCalls:
             self._forget_query(call.number)
             self._replica.cancel_read(-call.number)
         ended += self._commands.abandon_all()
+        self._catch_up = None
         for call, was_sent in sorted(ended, key=lambda each: each[0].number):
             call.refusal = refusal
             self._finish(call, CallEnding.UNKNOWN if was_sent else CallEnding.NOT_EXECUTED, None)
@@ -112,12 +114,14 @@ class LocalCalls:
             if isinstance(report, ReadReady):
                 if number in self._queries:
                     self._confirmed[number] = None
+                elif number == self._catch_up:
+                    self._resolve_doubts()
             elif isinstance(report, ReadAnswered):
                 if number in self._queries:
                     self._answer(number, report.result)
             else:
-                for call, ending, reply in self._commands.take_outcome(report, now):
-                    self._finish(call, ending, reply)
+                for call, reply in self._commands.take_outcome(report, now):
+                    self._finish(call, CallEnding.ANSWERED, reply)
         return [report for report in reports if report.ticket >= 0]
 
     def advance(self, now: int, *, can_submit: bool, refusal: bytes | None) -> bool:
@@ -141,6 +145,10 @@ class LocalCalls:
                 self._answer(number, self._replica.query(self._queries[number].query))
         if not can_submit:
             return False
+        if self._commands.expired_id is not None and self._catch_up is None:
+            self._catch_up = self._next_number()
+            self._replica.read(-self._catch_up, None)
+            return True
         self._submit_commands(now)
         return bool(self._behind_commands) and self._request_read_indexes()
 
@@ -178,6 +186,16 @@ class LocalCalls:
             number, _ = waiting.popitem(last=False)
             self._replica.read(-number, None)
         return len(waiting) < before
+
+    def _resolve_doubts(self) -> None:
+        """Decides on the commands of an expired session, now that the state is current."""
+        self._catch_up, expired_id = None, self._commands.expired_id
+        assert expired_id is not None
+        expired = self._replica.state.expired_session(expired_id)
+        for call, reply in self._commands.resolve_doubts(expired):
+            ending = CallEnding.SESSION_EXPIRED if reply is None else CallEnding.ANSWERED
+            self._finish(call, ending, reply)
+        self._before_no_command = OrderedDict.fromkeys(self._queries)  # none of the new session
 
     def _next_number(self) -> int:
         self._last_number += 1
