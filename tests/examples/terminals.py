@@ -24,6 +24,11 @@ def files_of(example):
     return {path.name: path.read_text() for path in (EXAMPLES / example).glob("*.py")}
 
 
+def edited(text, old, new):
+    assert text.count(old) == 1, old
+    return text.replace(old, new)
+
+
 class Terminal:
     """A running program.
 
@@ -34,6 +39,10 @@ class Terminal:
     def __init__(self, process):
         self._process = process
         self.output = Lines(process.stdout)
+
+    @property
+    def is_running(self):
+        return self._process.poll() is None
 
     def type(self, *lines):
         self._process.stdin.write("".join(f"{line}\n" for line in lines))
@@ -46,22 +55,28 @@ class Terminal:
 
 
 class Terminals(contextlib.ExitStack):
-    """A directory with programs. Leaving the context kills those that were started."""
+    """A directory with programs. Leaving the context kills those that were started.
+
+    Attributes:
+        ports: for each port that the programs name, the free one that has taken its place.
+    """
 
     def __init__(self, directory, files):
         super().__init__()
         self._directory = directory
-        named = sorted({port for text in files.values() for port in _PORT.findall(text)})
-        ports = dict(zip(named, free_ports(len(named)), strict=True))
+        named = sorted({int(port) for text in files.values() for port in _PORT.findall(text)})
+        self.ports = dict(zip(named, free_ports(len(named)), strict=True))
         for name, text in files.items():
-            (directory / name).write_text(_PORT.sub(lambda port: str(ports[port[0]]), text))
+            moved = _PORT.sub(lambda port: str(self.ports[int(port[0])]), text)
+            (directory / name).write_text(moved)
 
-    def python(self, *arguments):
+    def python(self, *arguments, stderr=None):
         process = subprocess.Popen(
             [sys.executable, "-u", *map(str, arguments)],
             cwd=self._directory,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
+            stderr=stderr,
             text=True,
         )
         terminal = Terminal(process)
