@@ -349,3 +349,11 @@ def test_garbage_is_a_decode_error(data: bytes) -> None:
     for decode in (decode_hello, decode_refusal):
         with contextlib.suppress(DecodeError):
             decode(data)
+
+
+def test_an_embedded_node_and_a_server_refuse_each_other() -> None:
+    embedded = msgspec.structs.replace(THEM, is_embedded=True)
+    assert "node 1 is a key/value server" in (refuse_reason(ME, embedded, **MET) or "")
+    assert "node 1 is a key/value server" in (refuse_reason(embedded, ME, **NEVER_MET) or "")
+    of_earlier_release = msgspec.structs.replace(ME, client_address="")
+    assert refuse_reason(embedded, of_earlier_release, **NEVER_MET) is None

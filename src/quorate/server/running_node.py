@@ -63,7 +63,7 @@ def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls 
     if tls is not None:
         tls.set_cluster(identity.cluster_id)
     if config.is_embedded and not identity.machine:
-        name = "a state machine" if service.announced is None else service.announced.name
+        name = "a `ReplicatedMachine`" if service.announced is None else service.announced.name
         save_identity(disk, msgspec.structs.replace(identity, machine=name))
     return Store.open(disk, segment_size=config.segment_size)
 

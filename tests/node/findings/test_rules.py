@@ -5,8 +5,9 @@ from msgspec.structs import replace
 from tests.node.cluster import SECOND, Cluster
 from tests.node.findings.test_tracker import leader_status, names
 
-from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.catalogue import FINDINGS, findings_of
 from quorate.node.findings.cluster import CATCH_UP_S
+from quorate.node.findings.embedded import ACTIONS
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import WINDOW_US, DiskMeter
 from quorate.protocol.status import ArchiveStatus, DiskStatus
@@ -148,3 +149,14 @@ def test_archive_with_a_longer_period_may_lag_longer(period_s, is_behind):
     )
     status = replace(leader_status(3), archive=archive)
     assert ("archive-behind" in lasting(status)) == is_behind
+
+
+def test_advice_fits_an_embedded_node():
+    status = with_followers(leader_status(), DOWN, {"answer_ms": 10**6, "is_in_touch": True})
+    status = replace(status, is_embedded=True, client_address="", election_timeout_ms=300)
+    tracker = FindingTracker()
+    tracker.update(status, 0)
+    actions = {each.name: each.action for each in tracker.update(status, 60 * SECOND)}
+    assert "settings.raft.election_timeout_us" in actions["follower-slow"]
+    assert actions["follower-silent"].endswith("needs nodes that were started with admin=)")
+    assert set(ACTIONS) <= {finding.name for finding in FINDINGS}

@@ -1,0 +1,46 @@
+"""Members of a cluster of embedded nodes join, leave, rejoin and are healed."""
+
+import pytest
+from tests.embedded.shelf import Shelf
+
+from quorate import NodeStoppedError
+
+pytestmark = pytest.mark.long
+
+
+def test_the_same_program_on_an_empty_directory_rejoins(fleet):
+    fleet.start_three()
+    fleet.wipe(1)
+    assert fleet.start(1).call(Shelf.put, "second") == 2
+    fleet.wait_for_voters(1, 2, 3)
+
+
+def test_a_lost_disk_without_the_port_is_an_error_whose_advice_works(fleet):
+    fleet.start_three(admin=None)
+    fleet.wipe(3)
+    with pytest.raises(NodeStoppedError, match="start every node with admin="):
+        fleet.start(3, admin=None).call(Shelf.count)
+    for node in (1, 2, 3):
+        fleet.stop(node)
+        fleet.start(node)
+    assert fleet.nodes[3].call(Shelf.count) == 1
+    fleet.wait_for_voters(1, 2, 3)
+
+
+def test_a_fourth_node_joins_and_the_first_leaves(fleet):
+    fleet.start_three()
+    fourth = fleet.start(4, members={4: fleet.peers[4]}, join=[fleet.admins[2]])
+    assert fourth.call(Shelf.put, "second") == 2
+    fleet.wait_for_voters(1, 2, 3, 4)
+    fleet.run("member", "remove", "1")
+    fleet.stop(1)
+    fleet.wait_for_voters(2, 3, 4)
+    assert "The class Shelf has version 1 in force." in fleet.run("status")
+
+
+def test_a_healed_node_serves_its_program_again(fleet):
+    fleet.start_three()
+    before = fleet.nodes[2].status().data_id
+    assert "node 2 is a voter again" in fleet.run("member", "heal", "2", "--force")
+    assert fleet.nodes[2].status().data_id != before
+    assert fleet.nodes[2].call(Shelf.put, "second") == 2

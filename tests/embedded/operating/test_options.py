@@ -1,0 +1,46 @@
+"""Which options an embedded node accepts for its port for operators."""
+
+import pytest
+
+from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.life.embedded_config import embedded_config
+
+LOCAL = {"node": 1, "members": {1: "127.0.0.1:7501"}, "directory": "one"}
+PUBLIC = {"node": 1, "members": {1: "192.0.2.1:7501"}, "directory": "one"}
+EXPOSED = {**PUBLIC, "admin": "192.0.2.1:7601"}
+TLS = TlsSettings(directory="tls")
+
+
+@pytest.mark.parametrize(
+    ("options", "complaint"),
+    [
+        (EXPOSED, "accepts plain text and asks for no login"),
+        ({**EXPOSED, "admin_password": "secret"}, "accepts plain text: give tls="),
+        ({**EXPOSED, "tls": TLS}, "asks for no login: give admin_password="),
+        ({**PUBLIC, "admin": "127.0.0.1:7601"}, "the other nodes cannot reach"),
+        ({**LOCAL, "admin": "0.0.0.0:7601"}, "admin: "),
+        ({**LOCAL, "admin": "127.0.0.1:7501"}, "is a port for other nodes"),
+        ({**LOCAL, "join": ["127.0.0.1:7602"]}, "join needs a port for operators"),
+        ({**LOCAL, "admin": "127.0.0.1:7601", "join": "127.0.0.1:7602"}, "takes a list"),
+        ({**LOCAL, "admin": "127.0.0.1:7601", "join": ["127.0.0.1:7601"]}, "own address"),
+        ({**LOCAL, "admin": "127.0.0.1:7601", "admin_password": ""}, "is empty"),
+    ],
+)
+def test_wrong_options_are_refused(options, complaint):
+    with pytest.raises(ValueError, match=complaint):
+        embedded_config(**options)
+
+
+@pytest.mark.parametrize(
+    "protection",
+    [
+        {"tls": TLS, "admin_password": "secret"},
+        {"tls": TlsSettings(directory="tls", authenticates_clients=True)},
+    ],
+)
+def test_a_protected_port_may_be_public(protection):
+    assert not embedded_config(**EXPOSED, **protection).exposure
+
+
+def test_an_open_port_has_to_be_asked_for():
+    assert "reachable from other machines" in embedded_config(**EXPOSED, insecure=True).exposure
