@@ -248,9 +248,11 @@ def _describe_abstentions(
     """Says what to do if a majority answers, but too many of these nodes have no vote."""
     missing = list(map(_describe_silent_voter, silent))
     if not any(status.last_index for status in voters):
+        is_embedded = any(status.is_embedded for status in voters)
+        option, patience = ("admin=", "a moment") if is_embedded else ("--rejoin", "10 s")
         waits = (
             "the nodes that answer have no data, and begin the cluster only when all members reach "
-            "each other; without --rejoin, a majority is enough after 10 s"
+            f"each other; without {option}, a majority is enough after {patience}"
         )
         return [waits, *missing]
     empty = [

@@ -152,8 +152,8 @@ def test_archive_with_a_longer_period_may_lag_longer(period_s, is_behind):
 
 
 def test_advice_fits_an_embedded_node():
-    status = with_followers(leader_status(), DOWN, {"answer_ms": 10**6, "is_in_touch": True})
-    status = replace(status, is_embedded=True, client_address="", election_timeout_ms=300)
+    status = with_followers(leader_status(3), DOWN, {"answer_ms": 10**6})
+    status = replace(status, is_embedded=True, client_address="")
     tracker = FindingTracker()
     tracker.update(status, 0)
     actions = {each.name: each.action for each in tracker.update(status, 60 * SECOND)}

@@ -143,9 +143,10 @@ class LifeCycle:
     async def _open_and_serve(self) -> None:
         config = self._config
         may_create = config.initialize is not None or bool(config.join)
+        listen_on = partial(listen, has_option=not config.is_embedded)
         with (
-            closing(await listen(config.client_sockets, kind=config.client_kind)) as clients,
-            closing(await listen(config.peer_sockets, kind="peer")) as peers,
+            closing(await listen_on(config.client_sockets, kind=config.client_kind)) as clients,
+            closing(await listen_on(config.peer_sockets, kind="peer")) as peers,
             listening_locally(config) as local,
             self._environment.open_disk(config.data_dir, create=may_create) as disk,
         ):

@@ -10,6 +10,9 @@ A member that refuses this node's password or TLS may know that the cluster exis
 directory exists, such a refusal aborts the start. Afterwards it suspends the time limit until that
 member answers or has stopped.
 
+Embedded nodes learn from the hellos where to ask. Without ports for operators they cannot ask, and
+only a member's refusal shows that this node has lost its data.
+
 A node that joins an existing cluster keeps asking, because that cluster may start later.
 """
 
@@ -41,6 +44,7 @@ _ACCESS_ADVICE = (
     "A new node needs the present password of the user `default` (--admin-password-file), and with "
     "TLS a certificate of the cluster's authority (--tls-dir)"
 )
+_EMBEDDED_ACCESS_ADVICE = "Give all nodes the same admin_password, and tls of the same authority"
 _ANSWER_TIMEOUT_S = 2.0
 _ASK_MEMBERS_EVERY_S = 0.25
 _ASK_AFTER_REFUSAL_S = 1.0
@@ -74,6 +78,7 @@ class Inquiry:
         access: returns how to log in at the members.
         announced: returns further client addresses of members. Those of embedded nodes are known
             only from their hellos.
+        access_advice: what to do if a member refuses this node.
     """
 
     def __init__(
@@ -85,6 +90,7 @@ class Inquiry:
         data_id: str = "",
         access: Callable[[], Access] = Access,
         announced: Callable[[], Iterable[str]] = tuple,
+        access_advice: str = _ACCESS_ADVICE,
     ) -> None:
         self._cluster_id = cluster_id
         (self._own,) = (member for member in members if member.id == node)
@@ -92,12 +98,17 @@ class Inquiry:
         self._announced = announced
         self._data_id = data_id
         self._access = access
+        self._access_advice = access_advice
         self._refusals: dict[str, str] = {}
 
     @property
     def doubt(self) -> str:
         """Why it is unknown whether the cluster exists; empty unless a member refuses this node."""
-        return _doubt(self._cluster_id, self._refusals) if self._refusals else ""
+        if not self._refusals:
+            return ""
+        refusal = min(self._refusals.values()).rstrip(".")
+        question = f"whether cluster {self._cluster_id} exists already"
+        return f"cannot tell {question}: {refusal}. {self._access_advice}"
 
     async def ask(self) -> None:
         """Asks each member once.
@@ -162,6 +173,7 @@ async def attend_founding(
         data_id=identity.data_id,
         access=access,
         announced=lambda: founding.client_addresses if asks_announced else (),
+        access_advice=_EMBEDDED_ACCESS_ADVICE if config.is_embedded else _ACCESS_ADVICE,
     )
     now = asyncio.get_running_loop().time
     began_at = now()
@@ -261,11 +273,6 @@ async def _ask_member(server: str, access: Access, refusals: dict[str, str]) -> 
         return None
     refusals.pop(server, None)
     return status
-
-
-def _doubt(cluster_id: str, refusals: dict[str, str]) -> str:
-    refusal = min(refusals.values()).rstrip(".")
-    return f"cannot tell whether cluster {cluster_id} exists already: {refusal}. {_ACCESS_ADVICE}"
 
 
 def _command_to_admit(

@@ -114,13 +114,14 @@ class Listeners:
             listening.close()
 
 
-async def listen(addresses: Sequence[str], *, kind: str) -> Listeners:
+async def listen(addresses: Sequence[str], *, kind: str, has_option: bool = True) -> Listeners:
     """Listens on all of these addresses.
 
     Args:
         addresses: `HOST:PORT`; a host may be a name. `0.0.0.0` stands for all IPv4 addresses of
             the machine, `[::]` for those of both families.
-        kind: names the port in errors: `client`, `peer` or `http`.
+        kind: names the port in errors: `client`, `admin`, `peer` or `http`.
+        has_option: whether errors may suggest the option `--listen-KIND`.
 
     Raises:
         CannotListenError: one of them cannot be used.
@@ -129,7 +130,7 @@ async def listen(addresses: Sequence[str], *, kind: str) -> Listeners:
     try:
         # An address that includes others comes first.
         for address in sorted(addresses, key=_narrowness):
-            await _add(address, listeners, kind)
+            await _add(address, listeners, kind, f"--listen-{kind}" if has_option else "")
     except BaseException:
         listeners.close()
         raise
@@ -141,7 +142,7 @@ def _narrowness(address: str) -> int:
     return 2 if not host.is_wildcard else int(":" not in host.host)
 
 
-async def _add(address: str, listeners: Listeners, kind: str) -> None:
+async def _add(address: str, listeners: Listeners, kind: str, option: str) -> None:
     """Listens on each address of this machine that `address` stands for; there must be one."""
     host, port = parse_address(address)
     try:
@@ -149,7 +150,7 @@ async def _add(address: str, listeners: Listeners, kind: str) -> None:
     except HostNotFoundError as error:
         raise CannotListenError(
             f"cannot listen on the {kind} address {address}: {error}. Correct the name, let this "
-            f"machine know it (/etc/hosts), or say with --listen-{kind} where to listen"
+            f"machine know it (/etc/hosts){_or_elsewhere(option)}"
         ) from error
     if not is_literal(host):
         listeners.names.append(Address(host, port))
@@ -169,7 +170,7 @@ async def _add(address: str, listeners: Listeners, kind: str) -> None:
             continue
         shown = _shown(host_address.text, port)
         leads_there = "" if shown == address else f", which is {shown} here"
-        advice = _advice(failure, port, f"--listen-{kind}")
+        advice = _advice(failure, port, option)
         raise CannotListenError(
             f"cannot listen on the {kind} address {address}{leads_there}: {failure.strerror}. "
             f"{advice}"
@@ -220,10 +221,13 @@ def _advice(error: OSError, port: int, option: str) -> str:
         case errno.EADDRINUSE:
             return "Stop what uses it, or choose another"
         case errno.EADDRNOTAVAIL:
+            through_nat = option and (
+                ". If others reach the node there all the same, through NAT or a published port, "
+                f"say with {option} where to listen"
+            )
             return (
                 "This machine does not have that address, or not yet: start the node when the "
-                "network is up, or correct the address. If others reach the node there all the "
-                f"same, through NAT or a published port, say with {option} where to listen"
+                f"network is up, or correct the address{through_nat}"
             )
         case errno.EAFNOSUPPORT:
             return "This machine has no IPv6: use an IPv4 address"
@@ -242,4 +246,8 @@ def _advice(error: OSError, port: int, option: str) -> str:
         case errno.EMFILE | errno.ENFILE:
             return "Too few open files are allowed: raise that limit (`ulimit -n`)"
         case _:
-            return f"Choose another address, or say with {option} where to listen"
+            return f"Choose another address{_or_elsewhere(option)}"
+
+
+def _or_elsewhere(option: str) -> str:
+    return option and f", or say with {option} where to listen"

@@ -46,7 +46,7 @@ from quorate.wire.peer_hello import (
 _DISMISSAL_US = 1_000_000
 """As `server.ports.peer_links.DISMISSAL_S`."""
 _REVIEW_EVERY_US = 250_000
-"""As in `server.founding.attend_founding`."""
+"""As in `server.life.founding.attend_founding`."""
 
 
 class LinksOwner(Protocol):

@@ -39,7 +39,7 @@ from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 
 _PATIENCE_US = 10_000_000
-"""As `server.founding.PATIENCE_S`."""
+"""As `ServerConfig.patience_s`."""
 
 _SLICED_TABLE = msgspec.structs.replace(
     TABLE, new_machine=partial(KeyValueMachine, steps_per_pause=1)
