@@ -14,16 +14,13 @@ snapshot has brought that command to this node.
 """
 
 from collections import OrderedDict
-from typing import Any, Final
+from typing import Any
 
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.commands import LocalCommands
 from quorate.node.requests.records import SubmittedWrites
 from quorate.replica.outcomes import ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
-
-MAX_QUERIES_PER_TURN: Final = 256
-"""Further queries are answered in the next turn, so that the node keeps serving its peers."""
 
 
 class LocalCalls:
@@ -140,9 +137,7 @@ class LocalCalls:
             self.end_all(refusal.decode().partition(" ")[2].rstrip())
             return False
         if self._confirmed and not self._replica.jobs.is_busy:
-            for _ in range(min(len(self._confirmed), MAX_QUERIES_PER_TURN)):
-                number = next(iter(self._confirmed))
-                self._answer(number, self._replica.query(self._queries[number].query))
+            self._answer_confirmed()
         if not can_submit:
             return False
         if self._commands.expired_id is not None and self._catch_up is None:
@@ -157,6 +152,14 @@ class LocalCalls:
         if self._confirmed and not self._replica.jobs.is_busy:
             return now
         return self._commands.deadline(now) if self._can_submit else None
+
+    def _answer_confirmed(self) -> None:
+        """Answers queries until the turn's slice is over, so that the node keeps serving peers."""
+        while self._confirmed:
+            number = next(iter(self._confirmed))
+            self._answer(number, self._replica.query(self._queries[number].query))
+            if self._replica.jobs.is_slice_over():
+                return
 
     def _submit_commands(self, now: int) -> None:
         for attempt, operation in self._commands.take_submissions(now):
