@@ -81,6 +81,7 @@ class SimulatedServer:
         has_acted: whether anything has happened on it since `Invariants` set this to False.
         disk: its disk, with the record of what the disk must hold.
         levels: the feature levels that it supports from its next start on.
+        service: what it replicates from its next start on.
         patience_us: how long it waits for all founders before a majority may found the cluster;
             None waits for ever, as with `--rejoin`.
         clock: its own clock.
@@ -106,6 +107,7 @@ class SimulatedServer:
         self.id = member.id
         self.has_acted = False
         self.levels = settings.node.levels
+        self.service = TABLE if hardware.slices is None else _SLICED_TABLE
         self.patience_us: int | None = _PATIENCE_US
         self.founders = founders
         self.clock = ServerClock(
@@ -228,7 +230,7 @@ class SimulatedServer:
             ),
             raft_state_bytes=store.raft_state_bytes,
             users=store.users,
-            service=TABLE if self._slices is None else _SLICED_TABLE,
+            service=self.service,
             timer=self._slices,
         )
         return CheckedDriver(

@@ -61,6 +61,7 @@ class Operator:
         rng: draws the goals and the pauses.
         extra_pause_us: see `RunOptions`.
         notify: called for each change, with the servers that it concerns.
+        only_repairs: its only goal is that all servers are voters.
 
     Attributes:
         counts: how often each command was accepted or refused.
@@ -76,6 +77,7 @@ class Operator:
         rng: random.Random,
         extra_pause_us: int,
         notify: Callable[[str, Sequence[NodeId], int | None], None],
+        only_repairs: bool = False,
     ) -> None:
         self.counts: Counter[str] = Counter()
         self._servers = servers
@@ -84,6 +86,7 @@ class Operator:
         self._scheduler = scheduler
         self._rng = rng
         self._notify = notify
+        self._only_repairs = only_repairs
         self._kinds = rng.choice(
             (
                 ("add", "remove"),
@@ -220,6 +223,9 @@ class Operator:
         return command
 
     def _draw_goal(self, status: NodeStatus) -> _Goal:
+        if self._only_repairs:
+            voters = {member.id for member in status.members if member.votes}
+            return self._set_goal("add", min(self._servers.keys() - voters, default=None))
         kind = self._rng.choice(self._kinds)
         members = [NodeId(member.id) for member in status.members]
         others = [node for node in self._servers if node not in members]
