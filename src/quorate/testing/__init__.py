@@ -2,11 +2,13 @@
 
 `TemporaryCluster` runs real nodes for the length of a `with` block, and can kill, pause and cut off
 each `TemporaryNode`. With pytest, the fixtures `quorate_node` and `quorate_cluster` give them to a
-test. docs/develop/testing.md has examples.
+test. docs/develop/testing.md has examples. `Simulation`, or the fixture `simulation`, runs a
+replicated class through faults in virtual time: docs/develop/embedding/testing.md.
 
 | folder | command | what it does |
 |---|---|---|
 | `temporary` | | runs real nodes for your tests |
+| `classes` | | runs your replicated class and its clients in the simulator |
 | `simulator` | | runs whole clusters in virtual time, with faults drawn from a seed |
 | `swarm` | `quorate swarm` | runs thousands of simulated clusters, draws one on a page |
 | `lab` | `quorate lab` | runs the course's tests over the production code |
@@ -22,14 +24,29 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from quorate.testing.classes.clients import SimulatedNode
+    from quorate.testing.classes.report import SimulationError
+    from quorate.testing.classes.simulation import Simulation, SimulationSummary
     from quorate.testing.temporary.cluster import TemporaryCluster
     from quorate.testing.temporary.node import TemporaryNode
     from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
-__all__ = ["LocalClusterError", "TemporaryCluster", "TemporaryNode"]
+__all__ = [
+    "LocalClusterError",
+    "SimulatedNode",
+    "Simulation",
+    "SimulationError",
+    "SimulationSummary",
+    "TemporaryCluster",
+    "TemporaryNode",
+]
 
 _HOMES = {
     "LocalClusterError": "quorate.tools.local_cluster.cluster_file",
+    "SimulatedNode": "quorate.testing.classes.clients",
+    "Simulation": "quorate.testing.classes.simulation",
+    "SimulationError": "quorate.testing.classes.report",
+    "SimulationSummary": "quorate.testing.classes.simulation",
     "TemporaryCluster": "quorate.testing.temporary.cluster",
     "TemporaryNode": "quorate.testing.temporary.node",
 }

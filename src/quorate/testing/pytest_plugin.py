@@ -7,6 +7,8 @@ inside fixtures, and uses only what old releases of pytest have too.
 from __future__ import annotations
 
 import contextlib
+import os
+import shlex
 import sys
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING
@@ -60,6 +62,21 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     for node in dict.fromkeys(nodes):
         with contextlib.suppress(RuntimeError):  # its cluster has ended
             item.add_report_section(call.when, f"Quorate node {node.id}", node.report())
+
+
+# ---------------------------------------------------------------------- virtual time
+
+
+@pytest.fixture
+def simulation(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> testing.Simulation:
+    """Runs a replicated class and its clients on a simulated cluster, through faults."""
+    file = os.path.relpath(request.path, request.config.invocation_params.dir)
+    test = f"{file}::{str(request.node.nodeid).partition('::')[2]}"
+    return testing.Simulation(
+        command=f"pytest {shlex.quote(test)}", pages=tmp_path_factory.getbasetemp()
+    )
 
 
 # ---------------------------------------------------------------------- real processes

@@ -14,6 +14,7 @@ The invariants are checked after each event.
 import random
 from collections.abc import Callable
 from functools import partial
+from typing import ClassVar
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.testing.simulator.checks.invariants import Invariants
@@ -57,6 +58,8 @@ class SimulatedCluster:
             appends each further server when it starts it.
         trace: the fingerprint of everything that was sent.
     """
+
+    server_class: ClassVar[type[SimulatedServer]] = SimulatedServer
 
     def __init__(
         self,
@@ -105,7 +108,7 @@ class SimulatedCluster:
         return Network(self.scheduler, self.rng, faults, self.trace, watcher)
 
     def _new_server(self, member: Member, founders: tuple[Member, ...]) -> SimulatedServer:
-        return SimulatedServer(
+        return self.server_class(
             member,
             founders,
             self._draw_hardware(member.id),

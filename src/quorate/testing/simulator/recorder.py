@@ -7,7 +7,7 @@ servers were down are kept for the whole run.
 
 import re
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -85,6 +85,7 @@ class RunRecorder:
         max_messages: how many copies of messages are kept.
         max_details: how many states are kept in which only log indices have changed.
         max_calls: how many calls are kept, besides those that contradict each other.
+        describe: returns the texts of a call and of its result, if it is no real append or read.
     """
 
     def __init__(
@@ -93,7 +94,9 @@ class RunRecorder:
         max_messages: int = MAX_MESSAGES,
         max_details: int = MAX_DETAILS,
         max_calls: int = MAX_CALLS,
+        describe: Callable[[RecordedAppend | RecordedRead], tuple[str, str]] | None = None,
     ) -> None:
+        self._describe = describe or _describe_call
         self._max_messages = max_messages
         self._max_details = max_details
         self._max_calls = max_calls
@@ -246,15 +249,11 @@ class RunRecorder:
         writer = operation.writer
         name = writer.name.decode()
         client, connection = (name, "") if writer.settles else name.rsplit("-", 1)
-        key = operation.key.decode()
+        what, result = self._describe(operation)
         if isinstance(operation, RecordedAppend):
-            what = f"append {_without_padding(operation.element)} to {key}"
             outcome = operation.outcome
-            result = "" if operation.length is None else f"length {operation.length}"
         else:
-            what = f"read {key}"
             outcome = "not answered" if operation.value is None else "answered"
-            result = "" if operation.value is None else _describe_value(operation.value)
         return RecordedCall(
             client=client,
             connection=connection,
@@ -297,6 +296,14 @@ def _without_indices(state: ServerSample) -> tuple[object, ...]:
 
 
 # ---------------------------------------------------------------------- texts
+
+
+def _describe_call(operation: RecordedAppend | RecordedRead) -> tuple[str, str]:
+    key = operation.key.decode()
+    if isinstance(operation, RecordedAppend):
+        result = "" if operation.length is None else f"length {operation.length}"
+        return f"append {_without_padding(operation.element)} to {key}", result
+    return f"read {key}", "" if operation.value is None else _describe_value(operation.value)
 
 
 def _describe_value(value: bytes) -> str:

@@ -271,6 +271,7 @@ class SimulatedServer:
             features=FEATURES,
             first_term=node.raft.current_term,
             first_index=node.raft.last_index,
+            machine=self.service.announced,
         )
         self._links = SimulatedLinks(
             hello,

@@ -1,0 +1,208 @@
+"""The calls of all clients, and the check that they are linearizable.
+
+For the simulator's `History`, each command appends its own name to one value, and each query reads
+that value. So its check finds commands that are lost, doubled or out of order, and stale queries.
+All nodes have the same state at each length of the value, which the `Inspector` checks. So results
+are right if they belong to the right length.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import NamedTuple
+
+import msgspec
+
+from quorate.classes.calls import QueryCall
+from quorate.embedded.events import EventListener
+from quorate.embedded.link import NodeLink
+from quorate.node.local.call import CallEnding, LocalCall
+from quorate.testing.classes.pictures import shorten
+from quorate.testing.classes.steps import MistakeError, tag
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.machines.scheduler import Scheduler
+
+_KEY = b"the log"
+_PAUSES_S = (0.0, 0.02, 0.2, 0.5)
+"""A client gets its result after a pause of up to one of these. So other clients' commands come
+between its calls, and a client that never sleeps makes only about 10 calls a second."""
+
+RecordedOperation = RecordedAppend | RecordedRead
+
+
+class ClientRound(NamedTuple):
+    """One run of a client's function.
+
+    Attributes:
+        writer: names the client in the history.
+        listeners: the callbacks that it has added, which end with it.
+    """
+
+    writer: Writer
+    listeners: list[EventListener]
+
+
+CLIENT_ROUND: ContextVar[ClientRound] = ContextVar("client round")
+"""Set in the task of a client, and so in the tasks that it starts."""
+
+
+class PlacedQuery(msgspec.Struct):
+    """A query on its way to the machine.
+
+    Attributes:
+        query: the real query.
+        operation: its record.
+        lengths: how long the value was, for each answer that the machine has given.
+    """
+
+    query: QueryCall
+    operation: RecordedRead
+    lengths: list[tuple[bytes, int]] = []
+
+
+class CallLog:
+    """Records calls and their executions.
+
+    Attributes:
+        history: all calls.
+        commands: the calls of commands, by the number in their tag.
+        value: the names of the executed commands, in order.
+    """
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self.history = History()
+        self.commands: list[RecordedAppend] = []
+        self.value = b""
+        self._scheduler = scheduler
+        self._texts: dict[RecordedOperation, tuple[str, str]] = {}
+        self._executions: dict[RecordedAppend, tuple[bytes, int]] = {}
+        self._open: dict[RecordedOperation, None] = {}
+
+    def begin_command(self, writer: Writer, text: str) -> RecordedAppend:
+        """Records a call, whose number is the last position in `commands`."""
+        append = self.history.begin_append(writer, _KEY, self._scheduler.now)
+        self.commands.append(append)
+        self._texts[append], self._open[append] = (shorten(text), ""), None
+        return append
+
+    def begin_query(self, writer: Writer, text: str) -> RecordedRead:
+        read = self.history.begin_read(writer, _KEY, self._scheduler.now)
+        self._texts[read], self._open[read] = (shorten(text), ""), None
+        return read
+
+    def executed(self, append: RecordedAppend, reply: bytes) -> None:
+        """Records that a command has taken effect, after all that were recorded before."""
+        self.value += append.element
+        self._executions[append] = reply, len(self.value)
+
+    def set_result(self, operation: RecordedOperation, text: str) -> None:
+        self._texts[operation] = self._texts[operation][0], text
+
+    def end(self, operation: RecordedOperation, call: LocalCall) -> None:
+        """Records what a caller knows of its call when it stops waiting."""
+        del self._open[operation]
+        now, is_answered = self._scheduler.now, call.ending is CallEnding.ANSWERED
+        if isinstance(operation, RecordedRead):
+            if is_answered:
+                assert isinstance(call.query, PlacedQuery)
+                length = next(at for reply, at in call.query.lengths if reply is call.result)
+                History.answered(operation, self.value[:length], now)
+        elif is_answered:
+            reply, length = self._executions.get(operation, (None, 0))
+            # A wrong reply is recorded as a wrong length, which the history's check reports.
+            History.acknowledged(operation, length if reply == call.result else 0, now)
+        elif call.ending is CallEnding.NOT_EXECUTED:
+            History.not_executed(operation, now)
+        else:
+            History.unknown(operation, now)
+
+    def oldest_open(self) -> RecordedOperation | None:
+        """Returns the call that has been waiting longest."""
+        return next(iter(self._open), None)
+
+    def describe(self, operation: RecordedOperation) -> tuple[str, str]:
+        """Returns the texts of a call and of its result."""
+        return self._texts[operation]
+
+    def check(self) -> None:
+        """Raises `MistakeError` unless the calls are linearizable and none is lost or doubled."""
+        try:
+            self.history.check({_KEY: self.value})
+        except HistoryError as error:
+            lines = [
+                f"{self._texts[call][0]} by {client_of(call)}"
+                for call in error.calls
+                if isinstance(call, RecordedOperation)
+            ]
+            text = "\n".join(("The calls are not linearizable, which is a bug of Quorate.", *lines))
+            raise MistakeError(f"{text}\n{error}", *error.calls) from error
+
+
+def client_of(operation: RecordedOperation) -> str:
+    """Returns the name of the client that has made a call."""
+    return operation.writer.name.decode().rpartition("-")[0]
+
+
+class RecordingLink(NodeLink):
+    """The link of a simulated process, which records all calls.
+
+    Args:
+        node_id: the id of its node.
+        log: records the calls.
+        describe: returns the text of an encoded call.
+        rng: draws the pauses.
+    """
+
+    def __init__(
+        self, node_id: int, log: CallLog, describe: Callable[[bytes], str], rng: random.Random
+    ) -> None:
+        super().__init__(node_id)
+        self._log = log
+        self._describe = describe
+        self._rng = rng
+        self._under_way: dict[RecordedOperation, LocalCall] = {}
+        self._is_dead = False
+        self._callbacks = ClientRound(Writer(b"callbacks %d-1" % node_id), [])
+
+    async def run(self, call: LocalCall, name: str, *, deadline: float | None) -> None:
+        if self._is_dead:
+            raise asyncio.CancelledError
+        operation = self._begin(call)
+        try:
+            await super().run(call, name, deadline=deadline)
+        finally:
+            if operation in self._under_way:
+                self._log.end(operation, self._under_way.pop(operation))
+        await asyncio.sleep(self._rng.uniform(0, self._rng.choice(_PAUSES_S)))
+
+    def _begin(self, call: LocalCall) -> RecordedOperation | None:
+        """Records a call, and marks it so that its execution can be told from others."""
+        writer = CLIENT_ROUND.get(self._callbacks).writer
+        operation: RecordedOperation
+        if call.command is not None:
+            operation = self._log.begin_command(writer, self._describe(call.command))
+            call.command = tag(call.command, len(self._log.commands) - 1)
+        elif isinstance(call.query, QueryCall):
+            operation = self._log.begin_query(writer, self._describe(call.query.data))
+            call.query = PlacedQuery(call.query, operation)
+        else:
+            return None  # the node's own question for the version
+        self._under_way[operation] = call
+        return operation
+
+    def listen_to_leader(self, listener: EventListener) -> None:
+        CLIENT_ROUND.get(self._callbacks).listeners.append(listener)
+        super().listen_to_leader(listener)
+
+    def listen_to_changes(self, listener: EventListener) -> None:
+        CLIENT_ROUND.get(self._callbacks).listeners.append(listener)
+        super().listen_to_changes(listener)
+
+    def die(self) -> None:
+        """Records that the process has ended, so that its callers learn nothing more."""
+        self._is_dead = True
+        under_way, self._under_way = self._under_way, {}
+        for operation, call in under_way.items():
+            self._log.end(operation, call)

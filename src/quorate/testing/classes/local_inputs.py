@@ -1,0 +1,106 @@
+"""Notices when a command reads something that differs between nodes, such as the clock.
+
+Comparing nodes would miss most of these: all simulated nodes see the same `date.today()`. So the
+calls of built-in functions are watched, under whatever name the command has imported them.
+"""
+
+import contextlib
+import datetime as dt
+import os
+import random
+import sys
+import sysconfig
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from types import FrameType
+from typing import NamedTuple
+
+import quorate
+
+_CLOCK = "reads the clock", "Use `self.context.now`."
+_RANDOM = "draws a random number", "Use `self.context.random`."
+_ADDRESS = "uses the address of an object", "Keep a counter in the state."
+_PROCESS = "asks about its process", "Pass the value as an argument."
+
+_TIMERS = ("time", "monotonic", "perf_counter", "process_time", "thread_time", "clock_gettime")
+_INPUTS: dict[object, tuple[str, str]] = {
+    **{getattr(time, name + unit): _CLOCK for name in _TIMERS for unit in ("", "_ns")},
+    **dict.fromkeys((dt.date.today, dt.datetime.today), _CLOCK),
+    **dict.fromkeys((dt.datetime.now, dt.datetime.utcnow), _CLOCK),
+    **dict.fromkeys((random.random, random.getrandbits, os.urandom), _RANDOM),  # noqa: TID251
+    **dict.fromkeys((os.getpid, os.uname), _PROCESS),
+    id: _ADDRESS,
+}
+_CLOCKS_BY_DEFAULT: dict[object, int] = {
+    **dict.fromkeys((time.gmtime, time.localtime, time.ctime, time.asctime), 0),
+    time.strftime: 1,
+}
+"""Functions that read the clock if they get only this number of arguments."""
+_SEED = random.Random.seed.__code__
+
+_STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
+_QUORATE = str(Path(quorate.__file__).parent) + os.sep
+
+
+class LocalInput(NamedTuple):
+    """A use of something that differs between nodes.
+
+    Attributes:
+        what: what the command did, such as "reads the clock".
+        advice: what to do instead.
+        where: the function, and the user's line that led to it.
+    """
+
+    what: str
+    advice: str
+    where: str
+
+
+@contextlib.contextmanager
+def watch_local_inputs(found: list[LocalInput]) -> Iterator[None]:
+    """Adds the local inputs of the block to a list. Logging is allowed."""
+
+    def note_call(frame: FrameType, event: str, function: object) -> None:
+        if event == "c_call":
+            if function in _INPUTS or function in _CLOCKS_BY_DEFAULT:
+                found.extend(_judge(frame, function))
+        elif event == "call" and frame.f_code is _SEED and frame.f_locals["a"] is None:
+            found.extend(_judge(frame, os.urandom))  # `Random()` seeds itself by that
+
+    if sys.getprofile() is not None:  # a thread has one profiler, and cProfile cannot be put back
+        yield
+        return
+    sys.setprofile(note_call)
+    try:
+        yield
+    finally:
+        sys.setprofile(None)
+
+
+def _judge(frame: FrameType, function: object) -> Iterator[LocalInput]:
+    if function in _CLOCKS_BY_DEFAULT:
+        # A profiler gets no arguments, but the operand of the call instruction is their number.
+        if frame.f_code.co_code[frame.f_lasti + 1] != _CLOCKS_BY_DEFAULT[function]:
+            return
+    elif function is id and not is_users_file(frame.f_code.co_filename):
+        return  # as `copy` and `repr` do, to notice cycles
+    name = getattr(function, "__name__", "")
+    caller: FrameType | None = frame
+    while caller is not None and not is_users_file(caller.f_code.co_filename):
+        if caller.f_globals.get("__name__", "").partition(".")[0] == "logging":
+            return
+        if caller.f_code.co_filename.startswith(_QUORATE):
+            return
+        if caller.f_code.co_filename.startswith(_STANDARD_LIBRARY):
+            name = caller.f_code.co_qualname.removesuffix(".__init__").rpartition(".")[2]
+        caller = caller.f_back
+    if caller is not None:
+        place = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
+        yield LocalInput(*_INPUTS.get(function, _CLOCK), f"{name}() at {place}")
+
+
+def is_users_file(path: str) -> bool:
+    """Whether code in this file belongs neither to Python nor to Quorate, nor is generated."""
+    is_standard = path.startswith(_STANDARD_LIBRARY) and "site-packages" not in path
+    return not (is_standard or path.startswith((_QUORATE, "<")))

@@ -1,0 +1,123 @@
+"""Has other processes apply the logs of finished runs, and compares each step.
+
+Simulated nodes share one process. Real ones differ in the hash seed, which gives sets their order,
+and perhaps in the time zone. They share no global variables.
+"""
+
+import os
+import subprocess
+import sys
+from collections.abc import Sequence
+from typing import Self
+
+import msgspec
+
+from quorate.replica.failures import Place
+from quorate.testing.classes.importing import source_of
+from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayerSetup, ReplayJob
+from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcome
+from quorate.testing.classes.world import ClassWorld
+
+_TIME_ZONES = ("EAST-13:45", "WEST+11:15")
+"""One process for each. At any time, the dates in these two zones differ."""
+_MAX_ERROR_LINES = 6
+_ADVICE = (
+    "It may depend on the order of a set (use `sorted`), on `hash()`, on the local time zone,\n"
+    "or on a global variable or a patch of this process."
+)
+
+
+class OtherProcesses:
+    """Starts the processes at once, so that they import the classes while the runs go on.
+
+    Args:
+        classes: the classes of all releases.
+        batch: chooses the hash seeds.
+
+    Raises:
+        TypeError: a class cannot be imported.
+    """
+
+    def __init__(self, classes: Sequence[type], *, batch: int) -> None:
+        if IN_REPLAYER in os.environ:
+            raise RuntimeError('start the simulation under `if __name__ == "__main__":`')
+        self._classes = classes
+        path = [str(folder) for folder in sys.path]
+        self._setup = ReplayerSetup(path, [source_of(cls) for cls in classes])
+        self._batch = batch
+        self._processes: list[subprocess.Popen[bytes]] = []
+
+    def __enter__(self) -> Self:
+        setup = msgspec.json.encode(self._setup).decode()
+        for number, zone in enumerate(_TIME_ZONES, 1):
+            hash_seed = (self._batch * len(_TIME_ZONES) + number) % 2**32
+            variables = {IN_REPLAYER: "1", "PYTHONHASHSEED": str(hash_seed), "TZ": zone}
+            self._processes.append(
+                subprocess.Popen(  # noqa: S603 - this interpreter
+                    [sys.executable, "-m", "quorate.testing.classes.replayer", setup],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.PIPE,
+                    env=os.environ | variables,
+                )
+            )
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for process in self._processes:
+            with process:
+                process.kill()
+
+    def compare(self, worlds: Sequence[ClassWorld]) -> None:
+        """Fails each run in which a step has another outcome in another process.
+
+        That replaces a later failure of the run, which would depend on this process's hash seed.
+
+        Raises:
+            TypeError: a process could not import a class, or apply a log.
+        """
+        cases = [(world, cls) for world in worlds for cls in range(len(self._classes))]
+        steps = [self._steps_of(world, self._classes[cls]) for world, cls in cases]
+        jobs = msgspec.msgpack.encode(
+            [
+                ReplayJob(cls, world.entries[: own[-1].place.entry if own else 0])
+                for (world, cls), own in zip(cases, steps, strict=True)
+            ]
+        )
+        results = [self._finish(process, jobs) for process in self._processes]
+        for (world, _), own, *theirs in zip(cases, steps, *results, strict=True):
+            is_explained = isinstance(world.failure, MistakeError) and world.failure.is_conclusive
+            if not is_explained and (mistake := _find_difference(own, list(map(dict, theirs)))):
+                world.fail(mistake)
+
+    @staticmethod
+    def _steps_of(world: ClassWorld, cls: type) -> list[ExecutedStep]:
+        return [step for step in world.inspector.steps if cls in step.classes]
+
+    def _finish(self, process: "subprocess.Popen[bytes]", jobs: bytes) -> list[Outcomes]:
+        output, errors = process.communicate(jobs)
+        if process.returncode != 0:
+            lines = errors.decode(errors="replace").splitlines()[-_MAX_ERROR_LINES:]
+            raise TypeError(
+                f"another process has to import and run {self._classes[0].__name__}, to try other "
+                "hash seeds, and has failed:\n" + "\n".join(lines)
+            )
+        return msgspec.msgpack.decode(output, type=list[Outcomes])
+
+
+def _find_difference(
+    steps: list[ExecutedStep], theirs: list[dict[Place, StepOutcome]]
+) -> MistakeError | None:
+    # First between the other processes, whose hash seeds are the same in a replay.
+    for includes_own in (False, True):
+        for step in steps:
+            outcomes = [each.get(step.place) for each in theirs] + [step.outcome] * includes_own
+            if len(set(outcomes)) > 1:
+                has_one_state = len({each and each.state for each in outcomes}) == 1
+                what = "gives another result" if has_one_state else "leaves another state"
+                return MistakeError(
+                    f"{step.text} {what} in another process.\n{_ADVICE}",
+                    step=step,
+                    is_conclusive=True,
+                )
+    return None

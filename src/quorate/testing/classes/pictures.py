@@ -1,0 +1,154 @@
+"""Pictures of a class's state: immutable copies that can be compared, and say where they differ.
+
+A picture does not use the encoding of snapshots, so it shows what that encoding loses. It keeps
+types, the order of dicts, and which objects are shared. It leaves out the order of sets.
+"""
+
+# ruff: noqa: ANN401 - it handles values of any type
+
+import dataclasses
+import enum
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import zip_longest
+from typing import Any, NamedTuple
+
+MAX_SHOWN = 100
+"""How many characters of a value are shown in a message."""
+
+_PLAIN = frozenset((int, str, bytes, type(None)))
+_SETS = ("set", "frozenset")
+
+
+class Picture(NamedTuple):
+    """A value that is not a plain int, str, bytes or None.
+
+    Attributes:
+        kind: the name of its type; the whole text of a value that has no parts.
+        keys: the keys of a dict, or the names of fields; None for a sequence or set.
+        parts: the pictures of its items, values or fields; None if it has no parts.
+        has_fields: whether the keys are names of fields.
+    """
+
+    kind: str
+    keys: tuple[object, ...] | None = None
+    parts: tuple[object, ...] | None = None
+    has_fields: bool = False
+
+
+class Difference(NamedTuple):
+    """The first place at which two pictures differ, and the two values there, as texts."""
+
+    path: str
+    one: str
+    other: str
+
+
+def picture_of(attributes: dict[str, object]) -> Picture:
+    """Returns the picture of a state with these attributes."""
+    return _Painter().fields("", sorted(attributes.items()))
+
+
+class _Painter:
+    def __init__(self) -> None:
+        self._seen: dict[int, int] = {}
+
+    def fields(self, kind: str, fields: list[tuple[str, object]]) -> Picture:
+        names = tuple([name for name, _ in fields])
+        return Picture(kind, names, self._all([value for _, value in fields]), has_fields=True)
+
+    def _all(self, values: Iterable[object]) -> tuple[object, ...]:
+        return tuple([each if type(each) in _PLAIN else self._one(each) for each in values])
+
+    def _one(self, value: Any) -> Picture:
+        kind = type(value).__name__
+        if isinstance(value, enum.Enum):
+            return Picture(f"{kind}.{value.name}")
+        if _is_mutable(value):
+            if id(value) in self._seen:
+                return Picture(f"the {kind} that is also elsewhere (#{self._seen[id(value)]})")
+            self._seen[id(value)] = len(self._seen)
+        if isinstance(value, dict):
+            return Picture(kind, self._all(value), self._all(value.values()))
+        if isinstance(value, list | tuple | deque):
+            return Picture(kind, None, self._all(value))
+        if isinstance(value, set | frozenset):
+            return Picture(kind, None, tuple(sorted(self._all(value), key=repr)))
+        if (fields := _fields_of(value)) is not None:
+            return self.fields(kind, fields)
+        return Picture(kind if " at 0x" in (text := repr(value)) else text)
+
+
+def _is_mutable(value: Any) -> bool:
+    return type(value).__hash__ is None and not (
+        dataclasses.is_dataclass(value) and value.__dataclass_params__.frozen  # type: ignore[union-attr]
+    )
+
+
+def _fields_of(value: Any) -> list[tuple[str, object]] | None:
+    if hasattr(value, "__dict__"):
+        return sorted(vars(value).items())
+    if dataclasses.is_dataclass(value):
+        return [(field.name, getattr(value, field.name)) for field in dataclasses.fields(value)]
+    return None
+
+
+def find_difference(
+    one: object, other: object, path: str = "self", *, both_have: bool = False
+) -> Difference | None:
+    """Returns where two pictures differ; None if they are equal.
+
+    With `both_have`, a field counts only if both have it, as for two versions of a class.
+    """
+    if one == other:
+        return None
+    if isinstance(one, Picture) and isinstance(other, Picture) and one.kind == other.kind:
+        for step, mine, theirs in _pairs(one, other):
+            if both_have and one.has_fields and _MISSING in (mine, theirs):
+                continue
+            if difference := find_difference(mine, theirs, path + step, both_have=both_have):
+                return difference
+        if both_have and one.kind not in _SETS and (one.has_fields or one.keys == other.keys):
+            return None
+    return Difference(path, shorten(_text_of(one)), shorten(_text_of(other)))
+
+
+_MISSING = Picture("missing")
+
+
+def _pairs(one: Picture, other: Picture) -> Iterator[tuple[str, object, object]]:
+    """Yields the parts that belong together, with the step that leads to them."""
+    if one.parts is None or other.parts is None or one.kind in _SETS:
+        return
+    if one.keys is None or other.keys is None:
+        for position, pair in enumerate(zip_longest(one.parts, other.parts, fillvalue=_MISSING)):
+            yield f"[{position}]", *pair
+        return
+    mine, theirs = (
+        dict(zip(one.keys, one.parts, strict=True)),
+        dict(zip(other.keys, other.parts, strict=True)),
+    )
+    for key in mine | theirs:
+        step = f".{key}" if one.has_fields else f"[{shorten(_text_of(key))}]"
+        yield step, mine.get(key, _MISSING), theirs.get(key, _MISSING)
+
+
+def _text_of(picture: object) -> str:
+    if not isinstance(picture, Picture):
+        return repr(picture)
+    if picture.parts is None:
+        return picture.kind
+    parts = [_text_of(part) for part in picture.parts[:MAX_SHOWN]]
+    if picture.keys is None:
+        items = ", ".join(parts)
+        return f"[{items}]" if picture.kind == "list" else f"{picture.kind}([{items}])"
+    pairs = zip(picture.keys, parts, strict=False)
+    if picture.has_fields:
+        return f"{picture.kind}({', '.join(f'{name}={part}' for name, part in pairs)})"
+    items = ", ".join(f"{_text_of(key)}: {part}" for key, part in pairs)
+    return f"{{{items}}}" if picture.kind == "dict" else f"{picture.kind}({{{items}}})"
+
+
+def shorten(text: str, length: int = MAX_SHOWN) -> str:
+    """Cuts a text to a length."""
+    return text if len(text) <= length else text[: length - 1] + "…"

@@ -1,0 +1,208 @@
+"""Runs a program's class through faults, for several seeds, and raises the first failure."""
+
+import os
+import shlex
+import sys
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import groupby
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from quorate.classes.replicated import Replicated
+from quorate.testing.classes.clients import SimulatedNode
+from quorate.testing.classes.other_processes import OtherProcesses
+from quorate.testing.classes.report import SimulationError, report
+from quorate.testing.classes.steps import MistakeError
+from quorate.testing.classes.subject import Release, Subject
+from quorate.testing.classes.world import ClassWorld
+
+ClassT = TypeVar("ClassT", bound=Replicated)
+
+SEEDS_PER_BATCH = 10
+"""So that starting them costs little, this many seeds share their other processes."""
+
+
+class SimulationSummary(NamedTuple):
+    """What happened in all runs of a simulation together.
+
+    Attributes:
+        runs: the number of seeds.
+        commands: the commands that were executed.
+        queries: the queries that were answered.
+        unknown_outcomes: the commands whose caller timed out or died after they were sent.
+        crashes: how often a node's process ended.
+        lost_disks: how often a node lost its data, and rejoined.
+        restored_snapshots: how often a node loaded a snapshot.
+    """
+
+    runs: int
+    commands: int
+    queries: int
+    unknown_outcomes: int
+    crashes: int
+    lost_disks: int
+    restored_snapshots: int
+
+
+class Simulation:
+    """Runs a replicated class and its clients on a simulated cluster. pytest's fixture gives one.
+
+    Time is virtual, and no port or file is used. A seed determines everything that happens. The
+    variable `QUORATE_SEEDS` sets the number of seeds, and `QUORATE_SEED` runs only that seed.
+
+    Args:
+        command: the shell command that runs this test, for the line that replays a failure; by
+            default the command of this process.
+        pages: where the page of a failure is written; by default in the temporary folder.
+    """
+
+    def __init__(
+        self, *, command: str | None = None, pages: str | os.PathLike[str] | None = None
+    ) -> None:
+        self._command = command or shlex.join([Path(sys.executable).name, *sys.orig_argv[1:]])
+        self._pages = None if pages is None else Path(pages)
+
+    def run(  # noqa: PLR0913 - keywords with defaults
+        self,
+        cls: type[ClassT],
+        *,
+        clients: Iterable[Callable[[SimulatedNode[ClassT]], Awaitable[object]]],
+        invariant: Callable[[ClassT], object] | None = None,
+        final: Callable[[ClassT], object] | None = None,
+        reset: Callable[[], object] | None = None,
+        upgrade_to: type[Replicated] | None = None,
+        upgraded_clients: Iterable[Callable[[SimulatedNode[Any]], Awaitable[object]]] | None = None,
+        may_raise_after_change: Iterable[type[Exception]] = (),
+        nodes: int = 3,
+        seconds: int = 6,
+        settle_seconds: int = 60,
+        seeds: int | Iterable[int] = 5,
+    ) -> SimulationSummary:
+        """Runs the class once for each seed, through crashes, partitions and lost disks.
+
+        Args:
+            cls: the class.
+            clients: functions `async def client(node)`. They are dealt out to the nodes in turn,
+                and each dies and starts with its node. One that returns is run again until the
+                faults end.
+            invariant: gets a copy of the state after each command. It fails by raising or by
+                returning a false value other than None.
+            final: a check like `invariant` that has to come true after the faults.
+            reset: called before each run, to clear the variables that clients and checks share.
+            upgrade_to: a later version of the class, which is installed node by node.
+            upgraded_clients: the clients on upgraded nodes; by default `clients` go on.
+            may_raise_after_change: exceptions that a command may raise after it has changed the
+                state. Any other is a failure then.
+            nodes: the size of the cluster.
+            seconds: virtual seconds with faults. Some runs add an outage of up to 40 s.
+            settle_seconds: how long `final` and the clients may take after the faults.
+            seeds: how many runs there are, or their seeds.
+
+        Raises:
+            SimulationError: a run has failed.
+            TypeError: the class, a client or a check cannot be used.
+        """
+        __tracebackhide__ = True  # pytest shows the caller's line, and none of this file
+        releases = [first := Release(cls, tuple(clients), cls)]
+        if upgrade_to is not None and upgraded_clients is not None:
+            releases.append(Release(upgrade_to, tuple(upgraded_clients), upgrade_to))
+        elif upgrade_to is not None:
+            releases.append(Release(upgrade_to, first.clients, cls))
+        elif upgraded_clients is not None:
+            raise TypeError("upgraded_clients needs upgrade_to")
+        subject = Subject(
+            releases=tuple(releases),
+            invariant=invariant,
+            final=final,
+            may_raise_after_change=tuple(may_raise_after_change),
+            nodes=nodes,
+            seconds=seconds,
+            settle_seconds=settle_seconds,
+        )
+        totals: Counter[str] = Counter()
+        for batch in _batches_of(_choose_seeds(seeds)):
+            worlds = _run_batch(subject, batch, reset)
+            for world in worlds:
+                if world.failure is not None:
+                    cause = None if isinstance(world.failure, MistakeError) else world.failure
+                    raise self._report(subject, world, reset) from cause
+                totals.update(_summary_of(world)._asdict())
+        if not totals["commands"]:
+            raise ValueError("nothing was tested: no client has executed a command")
+        return SimulationSummary(**totals)
+
+    def _report(
+        self, subject: Subject, world: ClassWorld, reset: Callable[[], object] | None
+    ) -> SimulationError:
+        hash_seed = os.environ.get("PYTHONHASHSEED", "")
+        variables = f"PYTHONHASHSEED={hash_seed} " * hash_seed.isdigit()
+        return report(
+            world,
+            name=subject.releases[0].cls.__name__,
+            replay=f"{variables}QUORATE_SEED={world.seed} {self._command}",
+            pages=self._pages,
+            is_repeatable=_run_one(subject, world.seed, reset).now == world.now,
+        )
+
+
+def _choose_seeds(seeds: int | Iterable[int]) -> Sequence[int]:
+    if (only := _read_number("QUORATE_SEED")) is not None:
+        return [only]
+    if (count := _read_number("QUORATE_SEEDS")) is not None:
+        seeds = count
+    chosen = range(1, seeds + 1) if isinstance(seeds, int) else list(seeds)
+    if not chosen:
+        raise ValueError("a simulation needs at least one seed")
+    return chosen
+
+
+def _read_number(variable: str) -> int | None:
+    text = os.environ.get(variable, "")
+    if text and not text.isdecimal():
+        raise ValueError(f"{variable} is a whole number; got {text!r}")
+    return int(text) if text else None
+
+
+def _batch_of(seed: int) -> int:
+    return (seed - 1) // SEEDS_PER_BATCH
+
+
+def _batches_of(seeds: Sequence[int]) -> Iterable[list[int]]:
+    return (list(batch) for _, batch in groupby(seeds, _batch_of))
+
+
+def _run_batch(
+    subject: Subject, seeds: list[int], reset: Callable[[], object] | None
+) -> list[ClassWorld]:
+    """Runs seeds up to the first failure, and then executes their logs in other processes."""
+    worlds: list[ClassWorld] = []
+    classes = [release.cls for release in subject.releases]
+    with OtherProcesses(classes, batch=_batch_of(seeds[0])) as others:
+        for seed in seeds:
+            worlds.append(world := _run_one(subject, seed, reset))
+            if world.failure is not None:
+                break
+        others.compare(worlds)
+    return worlds
+
+
+def _run_one(subject: Subject, seed: int, reset: Callable[[], object] | None) -> ClassWorld:
+    if reset is not None:
+        reset()
+    world = ClassWorld(subject, seed)
+    world.run()
+    return world
+
+
+def _summary_of(world: ClassWorld) -> SimulationSummary:
+    history, happened = world.calls.history, world.happened
+    return SimulationSummary(
+        runs=1,
+        commands=sum(step.call is not None for step in world.inspector.steps),
+        queries=history.reads,
+        unknown_outcomes=history.count("unknown"),
+        crashes=happened["ended"],
+        lost_disks=happened["disks lost"],
+        restored_snapshots=happened["states restored"],
+    )

@@ -1,0 +1,172 @@
+"""The steps in which a class's state changes, and the one sequence of them that all nodes share.
+
+A step is a command, the timers that an entry fires, or a change of the version. Its place in the
+log is the same on every node and in every process, so its outcomes can be compared.
+"""
+
+import hashlib
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from quorate.classes.errors import UnstorableError
+from quorate.classes.host import ClassHost
+from quorate.classes.machine import ClassMachine
+from quorate.classes.replicated import Replicated
+from quorate.replica.failures import Place
+from quorate.replica.state_machine import SnapshotRefusedError
+from quorate.testing.classes.pictures import Picture
+from quorate.testing.simulator.checks.history import RecordedAppend
+from quorate.testing.simulator.errors import HistoryError
+
+_TAG = b"\xc1"
+_NUMBER_BYTES = 4
+
+
+def tag(command: bytes, number: int) -> bytes:
+    """Puts the number of its call in front of a command, so that equal commands differ."""
+    return _TAG + number.to_bytes(_NUMBER_BYTES) + command
+
+
+def untag(tagged: bytes) -> tuple[bytes, int]:
+    """Returns the arguments of `tag`."""
+    assert tagged.startswith(_TAG), "all commands of a simulation come from its clients"
+    return tagged[1 + _NUMBER_BYTES :], int.from_bytes(tagged[1 : 1 + _NUMBER_BYTES])
+
+
+class StepInput(NamedTuple):
+    """What a machine is about to do.
+
+    Attributes:
+        place: the entry, and the position in it. Timers have position 0.
+        run: does it; returns the reply if it is a command.
+        call: the number of the command's call.
+    """
+
+    place: Place
+    run: Callable[[], bytes | None]
+    call: int = 0
+
+
+class SteppedMachine(ClassMachine):
+    """A class's machine that lets a function run each of its steps.
+
+    Attributes:
+        place: the place of its last step.
+    """
+
+    def __init__(
+        self, host: ClassHost, run_step: Callable[["SteppedMachine", StepInput], bytes | None]
+    ) -> None:
+        super().__init__(host)
+        self.place = Place(0, 0)
+        self._run_step = run_step
+        self._entry = {"index": 0, "date_ms": 0, "level": 1}
+
+    def enter(self, *, index: int, date_ms: int, level: int) -> None:
+        self.place = Place(index, 0)
+        self._entry = {"index": index, "date_ms": date_ms, "level": level}
+        self._run_step(self, StepInput(self.place, partial(super().enter, **self._entry)))
+
+    def declare(self, declaration: bytes) -> None:
+        self._run_step(self, StepInput(self._next_place(), partial(super().declare, declaration)))
+
+    def apply(self, command: bytes) -> bytes:
+        command, call = untag(command)
+        run = partial(super().apply, command)
+        reply = self._run_step(self, StepInput(self._next_place(), run, call))
+        assert reply is not None
+        return reply
+
+    def restore(self, section: bytes) -> None:
+        self.place = Place(self.place.entry, sys.maxsize)  # a snapshot holds its whole last entry
+        super().restore(section)
+
+    def restored_copy(self, host: ClassHost) -> ClassMachine:
+        """Returns a new machine that has loaded a snapshot of this one."""
+        copy = ClassMachine(host)
+        copy.enter(**self._entry)
+        for section in filter(None, self.snapshot()):
+            copy.restore(section)
+        return copy
+
+    def _next_place(self) -> Place:
+        self.place = Place(self.place.entry, self.place.position + 1)
+        return self.place
+
+
+class StepOutcome(NamedTuple):
+    """What has to be equal wherever a step is executed.
+
+    Attributes:
+        reply: a checksum of the reply.
+        state: the digest of the state afterwards.
+    """
+
+    reply: bytes
+    state: bytes
+
+    @classmethod
+    def of(cls, machine: ClassMachine, reply: bytes | None) -> "StepOutcome":
+        return cls(hashlib.sha256(reply or b"").digest(), digest_of(machine))
+
+
+def digest_of(machine: ClassMachine) -> bytes:
+    """Returns a machine's digest; an empty one if no snapshot can hold its state."""
+    try:
+        return machine.digest()
+    except (UnstorableError, SnapshotRefusedError):
+        return b""
+
+
+class ExecutedStep(msgspec.Struct, kw_only=True, eq=False):
+    """A step, as the first node executed it.
+
+    Attributes:
+        place: where it is in the log.
+        text: names it, such as `transfer('a', 'b', 5)`.
+        result: its result or exception as a text; empty if it has none.
+        at_us: when it was executed.
+        node: the node that executed it.
+        call: its call; None unless it is a command.
+        length: the length of `CallLog.value` afterwards.
+        outcome: what other nodes must get too.
+        picture: the state afterwards.
+        classes: the classes that have executed it so far.
+    """
+
+    place: Place
+    text: str
+    result: str
+    at_us: int
+    node: int
+    call: RecordedAppend | None
+    length: int
+    outcome: StepOutcome
+    picture: Picture
+    classes: list[type[Replicated]]
+
+
+class MistakeError(HistoryError):
+    """The class or a client has done something wrong.
+
+    Args:
+        text: says what, and what to do about it.
+        calls: the calls that the page marks.
+        step: the step that is to blame, if there is one.
+        is_conclusive: whether it is a cause, and cannot follow from the order of a set.
+    """
+
+    def __init__(
+        self,
+        text: str,
+        *calls: object,
+        step: ExecutedStep | None = None,
+        is_conclusive: bool = False,
+    ) -> None:
+        super().__init__(text, *calls, *([step.call] if step and step.call else []))
+        self.step = step
+        self.is_conclusive = is_conclusive

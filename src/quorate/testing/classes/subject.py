@@ -1,0 +1,106 @@
+"""What a simulation tests: a class, its clients, and what has to be true of them."""
+
+import inspect
+import traceback
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from quorate.classes.replicated import Replicated, definition_of
+from quorate.testing.classes.local_inputs import is_users_file
+
+MAX_NODES = 7
+_MAX_ERROR_LINES = 6
+
+ClientFunction = Callable[[Any], Awaitable[object]]
+StateCheck = Callable[[Any], object]
+
+
+class Release(msgspec.Struct, frozen=True):
+    """The program on a node.
+
+    Attributes:
+        cls: the class that the node replicates.
+        clients: the clients of the whole cluster.
+        clients_cls: the class whose methods these clients call.
+    """
+
+    cls: type[Replicated]
+    clients: tuple[ClientFunction, ...]
+    clients_cls: type[Replicated]
+
+
+class Subject(msgspec.Struct, frozen=True, kw_only=True):
+    """The arguments of `Simulation.run`, which describes them.
+
+    Attributes:
+        releases: the program before an upgrade, and the one after it if there is one.
+
+    Raises:
+        TypeError: a client or a check is of the wrong kind.
+        ValueError: a number is out of range, or the upgrade raises no version.
+    """
+
+    releases: tuple[Release, ...]
+    invariant: StateCheck | None
+    final: StateCheck | None
+    may_raise_after_change: tuple[type[Exception], ...]
+    nodes: int
+    seconds: int
+    settle_seconds: int
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.nodes <= MAX_NODES:
+            raise ValueError(f"nodes is a number from 1 to {MAX_NODES}; got {self.nodes!r}")
+        for name in ("seconds", "settle_seconds"):
+            if not isinstance(value := getattr(self, name), int) or value < 1:
+                raise ValueError(f"{name} is a whole number, at least 1; got {value!r}")
+        for check in (self.invariant, self.final):
+            if inspect.iscoroutinefunction(check):
+                raise TypeError(f"{check!r} gets the state itself, so it is a plain `def`")
+        for release in self.releases:
+            _check_release(release)
+        old, new = self.releases[0].cls, self.releases[-1].cls
+        if len(self.releases) > 1 and new.version <= old.version:
+            raise ValueError(
+                f"upgrade_to needs a later version than {old.version}: "
+                f"`class {new.__name__}(Replicated, version={old.version + 1})`"
+            )
+
+
+def _check_release(release: Release) -> None:
+    definition_of(release.cls)
+    if not release.clients:
+        raise ValueError("a simulation needs at least one client")
+    for client in release.clients:
+        if not callable(client):
+            raise TypeError(f"a client is an `async def client(node)`, not called; got {client!r}")
+
+
+def describe_failed_check(check: StateCheck, state: object) -> str | None:
+    """Runs an invariant or a final check; returns how it has failed, or None if it holds.
+
+    It may assert and return nothing, or return whether it holds.
+    """
+    try:
+        result = check(state)
+    except Exception as error:  # noqa: BLE001 - the user's code, and it is reported
+        return describe_error(error)
+    if result is None or result:
+        return None
+    return f"{getattr(check, '__name__', 'the check')} has returned {result!r}"
+
+
+def describe_error(error: BaseException) -> str:
+    """Returns an exception of the user's code, with the last line of that code before it."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    text = "\n".join(str(error).splitlines()[:_MAX_ERROR_LINES])
+    text = f"{type(error).__name__}: {text}" if text else type(error).__name__
+    frames = traceback.extract_tb(error.__traceback__)
+    for frame in reversed(frames):
+        if is_users_file(frame.filename):
+            return f"{text}\nat {Path(frame.filename).name}:{frame.lineno}: {frame.line}"
+    return text

@@ -1,0 +1,338 @@
+"""One simulated run of a program's class and its clients, drawn from one seed.
+
+First the faults, while the clients work and the servers are upgraded. Then everything is repaired:
+the cluster must become whole, every call must end, and the user's final check must come true.
+"""
+
+import contextlib
+import logging
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import cast
+
+import msgspec
+
+from quorate.classes.machine import ClassMachine
+from quorate.node.limits import NodeLimits
+from quorate.raft.configuration import NodeId
+from quorate.raft.entry import Entry
+from quorate.replica.settings import SessionLimits
+from quorate.testing.classes.calls import CallLog, RecordedOperation, client_of
+from quorate.testing.classes.clients import ProgramClient
+from quorate.testing.classes.inspector import Inspector
+from quorate.testing.classes.servers import Installation, ProgramCluster, ProgramServer
+from quorate.testing.classes.steps import MistakeError
+from quorate.testing.classes.subject import (
+    Release,
+    Subject,
+    describe_error,
+    describe_failed_check,
+)
+from quorate.testing.simulator.checks.health import describe_down, describe_lag
+from quorate.testing.simulator.cluster import SECOND_US
+from quorate.testing.simulator.draws import (
+    RATES_FOR_EXPIRY,
+    draw_network_faults,
+    draw_server_settings,
+)
+from quorate.testing.simulator.faults.schedule import Faults
+from quorate.testing.simulator.faults.tolerance import Tolerance
+from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
+from quorate.testing.simulator.recorder import RunRecorder
+from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.settings import ServerSettings
+from quorate.testing.simulator.workloads.operator import Operator
+from quorate.testing.simulator.world import HEALING_US
+
+_TEMPO = 6
+_OUTAGES_S = (40, 0, 3, 0, 12)
+"""How long no node can lead, once in a run, so that calls time out and leases end.
+
+Seeds take these in turn, so that a few runs have them all.
+"""
+_MAX_RAFT_STATES = (500, 2_000, 8_000)
+"""The sizes of the log at which nodes take snapshots: after a few commands, or after dozens."""
+_CALM_US = SECOND_US
+"""How long clients are still started again after the faults."""
+_OPERATOR_PAUSE_US = 300_000
+_POLL_US = 100_000
+_UPGRADES_BETWEEN = (0.1, 0.4)
+"""When the servers are upgraded, as shares of the time with faults."""
+
+
+class _Options(RunOptions, frozen=True):
+    """The options of a run that may have an outage, although the feature level stays."""
+
+    @property
+    def outage_us(self) -> int:
+        return _OUTAGES_S[self.seed % len(_OUTAGES_S)] * SECOND_US
+
+
+class ClassWorld:
+    """A cluster that replicates a class, its clients and its faults.
+
+    Attributes:
+        seed: determines everything that happens.
+        recorder: records the run for its page.
+        calls: the calls of the clients.
+        inspector: has checked the steps of the class.
+        entries: the committed entries, from the first on.
+        failure: the error that has ended the run.
+    """
+
+    def __init__(self, subject: Subject, seed: int) -> None:
+        self.seed = seed
+        self.entries: list[Entry] = []
+        self.failure: Exception | None = None
+        self._subject = subject
+        self._options = options = _Options(
+            seed=seed,
+            seconds=subject.seconds,
+            churn=True,
+            tempo=_TEMPO,
+            without=("disconnect clients",),  # they have no connections
+        )
+        self._duration_us = subject.seconds * SECOND_US + options.outage_us
+        self._rng = random.Random(f"class of {seed}")
+        self.recorder = RunRecorder(describe=self._describe_call)
+        self._cluster = cluster = self._build_cluster()
+        self._scheduler = cluster.scheduler
+        self.calls = CallLog(self._scheduler)
+        self.inspector = Inspector(subject, self.calls, self._scheduler)
+        self._clients: dict[NodeId, list[ProgramClient]] = {}
+        self._operator = Operator(
+            cluster.servers,
+            cluster.in_use,
+            dial=cluster.dial,
+            scheduler=self._scheduler,
+            rng=self._fork(),
+            extra_pause_us=_OPERATOR_PAUSE_US,
+            notify=self.recorder.mark,
+            only_repairs=True,
+        )
+        tolerance = Tolerance(cluster.in_use, cluster.invariants.configurations, self._operator)
+        self._faults = Faults(
+            self._scheduler,
+            cluster.network,
+            cluster.in_use,
+            (),
+            can_spare=tolerance.can_spare,
+            loses_disks=True,
+            election_timeout_us=cluster.settings.node.raft.election_timeout_us,
+            options=options,
+            rng=self._fork(),
+            notify=self.recorder.mark,
+        )
+        self.recorder.begin(self._scheduler, cluster.in_use, self.calls.history)
+
+    @property
+    def now(self) -> int:
+        """The present time, in virtual microseconds."""
+        return self._scheduler.now
+
+    @property
+    def happened(self) -> Counter[str]:
+        """How often each event has happened on the servers, by name."""
+        return sum((server.happened for server in self._cluster.in_use), Counter[str]())
+
+    def run(self) -> None:
+        """Simulates the run until it ends, or sets `failure`."""
+        with self._own_surroundings():
+            try:
+                self._run()
+            except Exception as error:  # noqa: BLE001 - whatever ends the run is its failure
+                self.fail(self.inspector.mistake or error)
+            finally:
+                for server in self._cluster.programs:
+                    server.end_clients()
+                    for loop in server.loops:
+                        loop.close()
+
+    def fail(self, error: Exception) -> None:
+        """Sets the failure of the run."""
+        self.failure = error
+        self.recorder.failed(error)
+
+    def _run(self) -> None:
+        first, *upgrades = self._subject.releases
+        for server in self._cluster.programs:
+            self._install(server, first)
+            server.start()
+            for release in upgrades:
+                at_us = self._rng.uniform(*_UPGRADES_BETWEEN) * self._subject.seconds * SECOND_US
+                self._scheduler.at(round(at_us), partial(self._upgrade, server, release))
+        self._operator.start()
+        self._faults.start(until=self._duration_us)
+        self._scheduler.run_until(self._duration_us, self._after_event)
+        self._faults.heal()
+        self._wait_for(self._describe_damage, HEALING_US)
+        self._operator.stop()
+        self._scheduler.run_until(self.now + _CALM_US, self._after_event)
+        self._wait_for(partial(self._describe_open_call, self.now), HEALING_US)
+        self._wait_for(self._describe_unfinished_work, self._subject.settle_seconds * SECOND_US)
+        for server in self._cluster.programs:
+            for loop in server.loops:
+                loop.report_unnoticed_errors()
+            server.end_clients()
+        self._after_event()
+        self._wait_for(self._describe_lag, HEALING_US)
+        self._cluster.compare_states(self._cluster.in_use)
+        self.calls.check()
+
+    # ------------------------------------------------------------------ building
+
+    def _fork(self) -> random.Random:
+        return random.Random(self._rng.getrandbits(64))
+
+    def _build_cluster(self) -> ProgramCluster:
+        def draw_hardware(_node: NodeId) -> Hardware:
+            return Hardware(
+                clock_start_us=self._rng.randrange(1_000 * SECOND_US),
+                clock_rate_permille=self._rng.choice(RATES_FOR_EXPIRY),
+                rng=self._fork(),
+            )
+
+        return ProgramCluster(
+            self._subject.nodes,
+            rng=self._fork(),
+            settings=self._draw_settings(),
+            network=draw_network_faults(self._rng),
+            handshakes=True,
+            draw_hardware=draw_hardware,
+            watcher=self.recorder,
+        )
+
+    def _draw_settings(self) -> ServerSettings:
+        """Keeps the limits of production, so that clients meet only the errors of real nodes."""
+        replace = msgspec.structs.replace
+        drawn = draw_server_settings(self._rng, self._options)
+        snapshots = replace(drawn.node.snapshots, max_raft_state=self._rng.choice(_MAX_RAFT_STATES))
+        node = replace(
+            drawn.node, limits=NodeLimits(), sessions=SessionLimits(), snapshots=snapshots
+        )
+        return replace(drawn, node=node)
+
+    def _install(self, server: ProgramServer, release: Release) -> None:
+        self._clients[server.id] = clients = [
+            ProgramClient(
+                function,
+                number,
+                rng=self._fork(),
+                rounds_until_s=(self._duration_us + _CALM_US) / SECOND_US,
+                report=self.inspector.report,
+            )
+            for number, function in enumerate(release.clients, 1)
+            if (number - 1) % self._subject.nodes + 1 == server.id
+        ]
+        server.install(
+            Installation(
+                self.inspector.service_of(release.cls, server.id),
+                self.inspector.hosts[release.clients_cls],
+                clients,
+                self.calls,
+                self.inspector,
+                self._fork(),
+            )
+        )
+
+    def _upgrade(self, server: ProgramServer, release: Release) -> None:
+        self.recorder.mark(f"operator: installs version {release.cls.version}", [server.id], None)
+        self._install(server, release)
+
+    @contextlib.contextmanager
+    def _own_surroundings(self) -> Iterator[None]:
+        """Seeds the module `random` for the clients, and takes over the log of the nodes."""
+
+        def take_line(record: logging.LogRecord) -> bool:
+            if record.exc_info and (error := record.exc_info[1]):
+                self.inspector.report(
+                    MistakeError(f"A callback has raised {describe_error(error)}")
+                )
+            return False
+
+        log, state = logging.getLogger("quorate"), random.getstate()
+        log.addFilter(take_line)
+        random.seed(self.seed)
+        try:
+            yield
+        finally:
+            random.setstate(state)
+            log.removeFilter(take_line)
+
+    # ------------------------------------------------------------------ after each event
+
+    def _after_event(self) -> None:
+        self.recorder.after_event()
+        for server in self._cluster.in_use:
+            if server.has_acted:
+                self._collect_entries(server)
+        if self.inspector.mistake is not None:
+            raise self.inspector.mistake
+        if self._cluster.invariants.check():
+            self._faults.after_event()
+
+    def _describe_call(self, operation: RecordedOperation) -> tuple[str, str]:
+        return self.calls.describe(operation)
+
+    def _collect_entries(self, server: SimulatedServer) -> None:
+        if server.node is not None:
+            raft = server.node.raft
+            new = range(len(self.entries) + 1, raft.commit_index + 1)
+            self.entries += map(raft.committed_entry, new)
+
+    # ------------------------------------------------------------------ after the faults
+
+    def _wait_for(self, describe_problem: Callable[[], str], within_us: int) -> None:
+        """Runs until there is no problem.
+
+        Raises:
+            MistakeError: there still is one after `within_us`.
+        """
+        deadline = self.now + within_us
+        while problem := describe_problem():
+            if self.now >= deadline:
+                calm_s = (self.now - self._duration_us) // SECOND_US
+                raise MistakeError(f"{calm_s} s after the faults have ended, {problem}")
+            self._scheduler.run_until(self.now + _POLL_US, self._after_event)
+            self._faults.restart_all()
+
+    def _describe_damage(self) -> str:
+        """Returns which server does not take part yet, or lacks the latest version."""
+        servers, version = self._cluster.in_use, self._subject.releases[-1].cls.version
+        if down := describe_down(servers):
+            return down
+        members = self._cluster.invariants.configurations.latest
+        for server in servers:
+            member = members.member(server.id)
+            has_its_data = member is not None and (
+                member.data_id == server.disk.data_id or (server.founders and not member.data_id)
+            )
+            if not (has_its_data and members.is_voter(server.id)):
+                return f"node {server.id} has not rejoined"
+            assert server.node is not None
+            if cast("ClassMachine", server.node.state.machine).version != version:
+                return f"version {version} is not in force on node {server.id}"
+        return ""
+
+    def _describe_open_call(self, begun_before: int) -> str:
+        call = self.calls.oldest_open()
+        if call is None or call.begun >= begun_before:
+            return ""
+        return f"{self.calls.describe(call)[0]} by {client_of(call)} has no answer"
+
+    def _describe_unfinished_work(self) -> str:
+        """A client that has returned before has to return again; the others may run for ever."""
+        clients = [client for of_node in self._clients.values() for client in of_node]
+        returning = [client.function for client in clients if client.has_returned]
+        for client in clients:
+            if client.is_running and client.function in returning:
+                return f"{client.describe_wait()}.\nIt has returned before, so it seems stuck."
+        final = self._subject.final
+        failure = None if final is None else describe_failed_check(final, self.inspector.latest)
+        return "" if failure is None else f"the final check does not hold:\n{failure}"
+
+    def _describe_lag(self) -> str:
+        servers, snapshots = self._cluster.in_use, self._cluster.settings.node.snapshots
+        return describe_down(servers) or describe_lag(servers, snapshots.max_raft_state)
