@@ -43,6 +43,11 @@ async def in_callback(node):
     await node.sleep(1)
 
 
+async def in_raises(node):
+    with pytest.raises(KeyError):
+        await node.call(Tally.add, "a")
+
+
 async def in_assert(node):
     assert await node.call(Tally.add, "a") < 2
 
@@ -54,6 +59,7 @@ async def in_assert(node):
         (in_forgotten_task, "A task on node 1 has raised ZeroDivisionError"),
         (in_callback, "A callback has raised ZeroDivisionError"),
         (in_assert, "Client in_assert 1 has raised AssertionError"),
+        (in_raises, "Client in_raises 1 has raised Failed: DID NOT RAISE"),
         (lambda _node: None, "Client lambda 1 has raised TypeError: a client is an `async def"),
     ],
 )
@@ -84,7 +90,7 @@ def test_client_that_is_stuck_is_found():
             await node.wait_until(Tally.count, "never")
 
     line = client.__code__.co_firstlineno + 2
-    assert f"client client 1 still runs at test_clients.py:{line}" in failure_of(Tally, client)
+    assert f"client 1 still runs at test_clients.py:{line}" in failure_of(Tally, client)
 
 
 def test_endless_client_goes_on_until_the_final_check_holds():

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.classes.calls import QueryCall
+from quorate.client.core.errors import ClerkError
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import NodeLink
 from quorate.node.local.call import CallEnding, LocalCall
@@ -25,9 +26,8 @@ from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
 _KEY = b"the log"
-_PAUSES_S = (0.0, 0.02, 0.2, 0.5)
-"""A client gets its result after a pause of up to one of these. So other clients' commands come
-between its calls, and a client that never sleeps makes only about 10 calls a second."""
+_MAX_PAUSE_S = 0.4
+_TICK_S = 0.125
 
 RecordedOperation = RecordedAppend | RecordedRead
 
@@ -171,11 +171,24 @@ class RecordingLink(NodeLink):
             raise asyncio.CancelledError
         operation = self._begin(call)
         try:
-            await super().run(call, name, deadline=deadline)
-        finally:
-            if operation in self._under_way:
-                self._log.end(operation, self._under_way.pop(operation))
-        await asyncio.sleep(self._rng.uniform(0, self._rng.choice(_PAUSES_S)))
+            try:
+                await super().run(call, name, deadline=deadline)
+            finally:
+                if operation in self._under_way:
+                    self._log.end(operation, self._under_way.pop(operation))
+        except ClerkError:
+            await asyncio.sleep(self._draw_pause())
+            raise
+        await asyncio.sleep(self._draw_pause())
+
+    def _draw_pause(self) -> float:
+        """Draws how much later a client gets its result, as on a busy machine.
+
+        So other clients' commands come between its calls, and a client that never sleeps makes only
+        about ten calls a second. Many pauses end at the same tick, which makes clients race.
+        """
+        until_tick_s = _TICK_S - asyncio.get_running_loop().time() % _TICK_S
+        return self._rng.choice((0, until_tick_s, until_tick_s, self._rng.uniform(0, _MAX_PAUSE_S)))
 
     def _begin(self, call: LocalCall) -> RecordedOperation | None:
         """Records a call, and marks it so that its execution can be told from others."""

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.replicated import Replicated
-from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
+from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
 from quorate.embedded.async_handle import AsyncNodeHandle
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.link import NodeLink
@@ -22,8 +22,6 @@ from quorate.testing.simulator.checks.history import Writer
 ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
 
 _MAX_RESTART_PAUSE_S = 0.1
-_OF_THE_CLUSTER = (NotExecutedError, OutcomeUnknownError, VersionNotInForceError)
-"""Errors that faults cause. One that escapes from a client ends only that round."""
 
 
 class SimulatedNode(AsyncNodeHandle[ClassT_co]):
@@ -99,7 +97,7 @@ class ProgramClient:
             if is_users_file(path := frame.f_code.co_filename):
                 place = f" at {Path(path).name}:{frame.f_lineno}"
             waiting = waiting.cr_await  # type: ignore[union-attr]
-        return f"client {self.name} still runs{place}"
+        return f"{self.name} still runs{place}"
 
     async def _repeat(self, node: SimulatedNode[Any], writer: Writer) -> None:
         loop = asyncio.get_running_loop()
@@ -107,17 +105,20 @@ class ProgramClient:
             CLIENT_ROUND.set(this_round := ClientRound(writer, []))
             try:
                 await self._run_once(node)
-            except* _OF_THE_CLUSTER:
-                pass  # a supervisor starts such a program again
-            except* Exception as errors:  # noqa: BLE001 - the user's code, and it is reported
-                self._report(
-                    MistakeError(f"Client {self.name} has raised {describe_error(errors)}")
-                )
+            except BaseException as error:  # `pytest.raises` fails with no `Exception`
+                if loop.is_closed() or isinstance(error, KeyboardInterrupt):
+                    raise
+                self._judge(error)
             for listener in this_round.listeners:
                 listener.remove()
             await asyncio.sleep(self._rng.uniform(0, _MAX_RESTART_PAUSE_S))
             if loop.time() >= self._rounds_until_s:
                 return
+
+    def _judge(self, error: BaseException) -> None:
+        _, others = BaseExceptionGroup("", [error]).split(_is_caused_by_faults)
+        if others is not None:
+            self._report(MistakeError(f"Client {self.name} has raised {describe_error(others)}"))
 
     async def _run_once(self, node: SimulatedNode[Any]) -> None:
         running = self.function(node)
@@ -125,3 +126,9 @@ class ProgramClient:
             raise TypeError("a client is an `async def client(node)`, which awaits each call")
         await running
         self.has_returned = True
+
+
+def _is_caused_by_faults(error: BaseException) -> bool:
+    """Whether a client that this error has ended starts again, as it would under a supervisor."""
+    kinds = (NotExecutedError, OutcomeUnknownError, VersionNotInForceError)
+    return isinstance(error, kinds) and not isinstance(error, CommandError)

@@ -37,7 +37,7 @@ def source_of(cls: type) -> ClassSource:
         return ClassSource(cls.__module__, str(Path(file).resolve()), cls.__qualname__)
     raise TypeError(
         f"{cls.__name__} {problem}. Another process has to import it, to try other hash seeds: "
-        "define it at the top level of a module"
+        "define it at the top level of a module, or pass `tries_hash_seeds=False`"
     )
 
 

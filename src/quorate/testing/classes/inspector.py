@@ -140,7 +140,8 @@ class Inspector:
                 reply = given.run()
             except Exception as error:
                 name = ", ".join(observed.texts) or f"Entry {given.place.entry}"
-                self.report(MistakeError(f"{name} stops node {node}:\n{describe_error(error)}"))
+                text = f"{name} stops node {node}:\n{describe_error(error)}"
+                self.report(MistakeError(text, is_conclusive=True))
                 raise
         if given.place.position == 0 and not observed.texts:
             return reply  # an entry that fires no timer
@@ -152,7 +153,7 @@ class Inspector:
             self._inspect(step, machine, observed)
         if outcome != step.outcome:
             text = self._describe_divergence(step, node, machine, reply)
-            self.report(MistakeError(text, step=step))
+            self.report(MistakeError(text, step=step, is_conclusive=cls is not step.classes[0]))
         return reply
 
     def _add_step(

@@ -12,7 +12,9 @@ import sys
 import sysconfig
 import time
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
+from traceback import walk_stack
 from types import FrameType
 from typing import NamedTuple
 
@@ -38,6 +40,8 @@ _CLOCKS_BY_DEFAULT: dict[object, int] = {
 }
 """Functions that read the clock if they get only this number of arguments."""
 _SEED = random.Random.seed.__code__
+_HARMLESS = ("importlib", "logging", "loguru", "structlog", "warnings")
+"""Packages whose use of the clock has no effect on the state."""
 
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib") + os.sep
 _QUORATE = str(Path(quorate.__file__).parent) + os.sep
@@ -79,25 +83,29 @@ def watch_local_inputs(found: list[LocalInput]) -> Iterator[None]:
 
 
 def _judge(frame: FrameType, function: object) -> Iterator[LocalInput]:
-    if function in _CLOCKS_BY_DEFAULT:
-        # A profiler gets no arguments, but the operand of the call instruction is their number.
-        if frame.f_code.co_code[frame.f_lasti + 1] != _CLOCKS_BY_DEFAULT[function]:
-            return
-    elif function is id and not is_users_file(frame.f_code.co_filename):
-        return  # as `copy` and `repr` do, to notice cycles
+    path = frame.f_code.co_filename
+    if function is id and ("-packages" in path or not is_users_file(path)):
+        return  # libraries use it to notice cycles
+    # A profiler gets no arguments, but the operand of the call instruction is their number.
+    arguments = frame.f_code.co_code[frame.f_lasti + 1]
+    if _CLOCKS_BY_DEFAULT.get(function, arguments) != arguments:
+        return
+    callers = list(takewhile(_is_outside_quorate, (each for each, _ in walk_stack(frame))))
+    if any(each.f_globals.get("__name__", "").partition(".")[0] in _HARMLESS for each in callers):
+        return
     name = getattr(function, "__name__", "")
-    caller: FrameType | None = frame
-    while caller is not None and not is_users_file(caller.f_code.co_filename):
-        if caller.f_globals.get("__name__", "").partition(".")[0] == "logging":
+    for caller in callers:
+        code = caller.f_code
+        if is_users_file(code.co_filename):
+            place = f"{Path(code.co_filename).name}:{caller.f_lineno}"
+            yield LocalInput(*_INPUTS.get(function, _CLOCK), f"{name}() at {place}")
             return
-        if caller.f_code.co_filename.startswith(_QUORATE):
-            return
-        if caller.f_code.co_filename.startswith(_STANDARD_LIBRARY):
-            name = caller.f_code.co_qualname.removesuffix(".__init__").rpartition(".")[2]
-        caller = caller.f_back
-    if caller is not None:
-        place = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
-        yield LocalInput(*_INPUTS.get(function, _CLOCK), f"{name}() at {place}")
+        if code.co_filename.startswith(_STANDARD_LIBRARY):
+            name = code.co_qualname.removesuffix(".__init__").rpartition(".")[2]
+
+
+def _is_outside_quorate(frame: FrameType) -> bool:
+    return not frame.f_code.co_filename.startswith(_QUORATE)
 
 
 def is_users_file(path: str) -> bool:

@@ -13,8 +13,9 @@ from typing import Self
 import msgspec
 
 from quorate.replica.failures import Place
+from quorate.testing.classes import replayer
 from quorate.testing.classes.importing import source_of
-from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayerSetup, ReplayJob
+from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayJob
 from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcome
 from quorate.testing.classes.world import ClassWorld
 
@@ -42,19 +43,20 @@ class OtherProcesses:
         if IN_REPLAYER in os.environ:
             raise RuntimeError('start the simulation under `if __name__ == "__main__":`')
         self._classes = classes
-        path = [str(folder) for folder in sys.path]
-        self._setup = ReplayerSetup(path, [source_of(cls) for cls in classes])
+        self._sources = [source_of(cls) for cls in classes]
         self._batch = batch
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def __enter__(self) -> Self:
-        setup = msgspec.json.encode(self._setup).decode()
+        command = [sys.executable, "-P", "-m", replayer.__name__]
+        command.append(msgspec.json.encode(self._sources).decode())
+        shared = {IN_REPLAYER: "1", "PYTHONPATH": os.pathsep.join(map(str, sys.path))}
         for number, zone in enumerate(_TIME_ZONES, 1):
             hash_seed = (self._batch * len(_TIME_ZONES) + number) % 2**32
-            variables = {IN_REPLAYER: "1", "PYTHONHASHSEED": str(hash_seed), "TZ": zone}
+            variables = shared | {"PYTHONHASHSEED": str(hash_seed), "TZ": zone}
             self._processes.append(
                 subprocess.Popen(  # noqa: S603 - this interpreter
-                    [sys.executable, "-m", "quorate.testing.classes.replayer", setup],
+                    command,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.PIPE,
@@ -76,6 +78,8 @@ class OtherProcesses:
         Raises:
             TypeError: a process could not import a class, or apply a log.
         """
+        if any(map(_is_explained, worlds)):
+            return
         cases = [(world, cls) for world in worlds for cls in range(len(self._classes))]
         steps = [self._steps_of(world, self._classes[cls]) for world, cls in cases]
         jobs = msgspec.msgpack.encode(
@@ -86,13 +90,14 @@ class OtherProcesses:
         )
         results = [self._finish(process, jobs) for process in self._processes]
         for (world, _), own, *theirs in zip(cases, steps, *results, strict=True):
-            is_explained = isinstance(world.failure, MistakeError) and world.failure.is_conclusive
-            if not is_explained and (mistake := _find_difference(own, list(map(dict, theirs)))):
+            mistake = _find_difference(own, list(map(dict, theirs)))
+            if mistake is not None and not _is_explained(world):
                 world.fail(mistake)
 
     @staticmethod
     def _steps_of(world: ClassWorld, cls: type) -> list[ExecutedStep]:
-        return [step for step in world.inspector.steps if cls in step.classes]
+        steps, last = world.inspector.steps, len(world.entries)
+        return [step for step in steps if cls in step.classes and step.place.entry <= last]
 
     def _finish(self, process: "subprocess.Popen[bytes]", jobs: bytes) -> list[Outcomes]:
         output, errors = process.communicate(jobs)
@@ -100,9 +105,14 @@ class OtherProcesses:
             lines = errors.decode(errors="replace").splitlines()[-_MAX_ERROR_LINES:]
             raise TypeError(
                 f"another process has to import and run {self._classes[0].__name__}, to try other "
-                "hash seeds, and has failed:\n" + "\n".join(lines)
+                "hash seeds (`tries_hash_seeds=False` does without), and has failed:\n"
+                + "\n".join(lines)
             )
         return msgspec.msgpack.decode(output, type=list[Outcomes])
+
+
+def _is_explained(world: ClassWorld) -> bool:
+    return isinstance(world.failure, MistakeError) and world.failure.is_conclusive
 
 
 def _find_difference(

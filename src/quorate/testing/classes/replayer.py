@@ -1,7 +1,7 @@
 """The program of another process: it applies logs to a class, and returns each step's outcome.
 
-Its argument is the `ReplayerSetup`. It reads a list of `ReplayJob`s from its standard input, and
-writes to its standard output, for each job, the places and outcomes of the steps.
+Its argument is a list of `ClassSource`s. It reads a list of `ReplayJob`s from its standard input,
+and writes to its standard output, for each job, the places and outcomes of the steps.
 """
 
 import os
@@ -26,15 +26,8 @@ IN_REPLAYER = "QUORATE_IN_REPLAYER"
 Outcomes = list[tuple[Place, StepOutcome]]
 
 
-class ReplayerSetup(NamedTuple):
-    """The classes, and the `sys.path` with which they were imported."""
-
-    path: list[str]
-    classes: list[ClassSource]
-
-
 class ReplayJob(NamedTuple):
-    """A log, and the position in `ReplayerSetup.classes` of the class that applies it."""
+    """A log, and the position of the class that applies it among the sources."""
 
     cls: int
     entries: list[Entry]
@@ -59,12 +52,11 @@ def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
 
 
 def _main() -> None:
-    setup = msgspec.json.decode(sys.argv.pop(), type=ReplayerSetup)
-    sys.path[:] = setup.path
+    sources = msgspec.json.decode(sys.argv.pop(), type=list[ClassSource])
     with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
         with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - no path of a file
             os.dup2(nowhere.fileno(), sys.stdout.fileno())  # the class may print
-        hosts = [ClassHost(import_class(each), report=lambda _: None) for each in setup.classes]
+        hosts = [ClassHost(import_class(each), report=lambda _: None) for each in sources]
         jobs = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=list[ReplayJob])
         output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in jobs]))
 

@@ -20,7 +20,7 @@ from quorate.testing.classes.world import ClassWorld
 ClassT = TypeVar("ClassT", bound=Replicated)
 
 SEEDS_PER_BATCH = 10
-"""So that starting them costs little, this many seeds share their other processes."""
+"""This many seeds share two other processes, because a process takes long to start."""
 
 
 class SimulationSummary(NamedTuple):
@@ -78,6 +78,7 @@ class Simulation:
         seconds: int = 6,
         settle_seconds: int = 60,
         seeds: int | Iterable[int] = 5,
+        tries_hash_seeds: bool = True,
     ) -> SimulationSummary:
         """Runs the class once for each seed, through crashes, partitions and lost disks.
 
@@ -85,7 +86,7 @@ class Simulation:
             cls: the class.
             clients: functions `async def client(node)`. They are dealt out to the nodes in turn,
                 and each dies and starts with its node. One that returns is run again until the
-                faults end.
+                faults end. One that has never returned is taken for a worker, and is ended last.
             invariant: gets a copy of the state after each command. It fails by raising or by
                 returning a false value other than None.
             final: a check like `invariant` that has to come true after the faults.
@@ -98,6 +99,8 @@ class Simulation:
             seconds: virtual seconds with faults. Some runs add an outage of up to 40 s.
             settle_seconds: how long `final` and the clients may take after the faults.
             seeds: how many runs there are, or their seeds.
+            tries_hash_seeds: whether two other processes import the class and execute each log
+                again, which finds a dependence on the order of a set.
 
         Raises:
             SimulationError: a run has failed.
@@ -122,7 +125,12 @@ class Simulation:
         )
         totals: Counter[str] = Counter()
         for batch in _batches_of(_choose_seeds(seeds)):
-            worlds = _run_batch(subject, batch, reset)
+            if tries_hash_seeds:
+                classes = [release.cls for release in releases]
+                with OtherProcesses(classes, batch=_batch_of(batch[0])) as others:
+                    others.compare(worlds := _run_until_failure(subject, batch, reset))
+            else:
+                worlds = _run_until_failure(subject, batch, reset)
             for world in worlds:
                 if world.failure is not None:
                     cause = None if isinstance(world.failure, MistakeError) else world.failure
@@ -172,18 +180,14 @@ def _batches_of(seeds: Sequence[int]) -> Iterable[list[int]]:
     return (list(batch) for _, batch in groupby(seeds, _batch_of))
 
 
-def _run_batch(
+def _run_until_failure(
     subject: Subject, seeds: list[int], reset: Callable[[], object] | None
 ) -> list[ClassWorld]:
-    """Runs seeds up to the first failure, and then executes their logs in other processes."""
     worlds: list[ClassWorld] = []
-    classes = [release.cls for release in subject.releases]
-    with OtherProcesses(classes, batch=_batch_of(seeds[0])) as others:
-        for seed in seeds:
-            worlds.append(world := _run_one(subject, seed, reset))
-            if world.failure is not None:
-                break
-        others.compare(worlds)
+    for seed in seeds:
+        worlds.append(world := _run_one(subject, seed, reset))
+        if world.failure is not None:
+            break
     return worlds
 
 

@@ -86,11 +86,13 @@ def describe_failed_check(check: StateCheck, state: object) -> str | None:
     """
     try:
         result = check(state)
-    except Exception as error:  # noqa: BLE001 - the user's code, and it is reported
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001 - the user's code, which may call `pytest.fail`
         return describe_error(error)
     if result is None or result:
         return None
-    return f"{getattr(check, '__name__', 'the check')} has returned {result!r}"
+    return f"It has returned {result!r}."
 
 
 def describe_error(error: BaseException) -> str:
