@@ -29,7 +29,7 @@ class QueryCall(NamedTuple):
     data: bytes
 
 
-class Execution(NamedTuple):
+class Invocation(NamedTuple):
     """One run of a user's method; its text is the call as the user would write it.
 
     Attributes:

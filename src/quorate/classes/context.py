@@ -1,11 +1,12 @@
 """What a command may use besides the state and its arguments."""
 
 import math
+from collections import Counter
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any, Concatenate, ParamSpec
 
-from quorate.classes.definition import ClassDefinition
+from quorate.classes.definition import Arguments, ClassDefinition
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.randomness import ClusterRandom
 from quorate.classes.timers import TimerTable
@@ -29,6 +30,7 @@ class Circumstances:
         date_ms: the stored date (`quorate.replica.calendar`) of the entry, or of the query.
         shift_ms: the shown date minus the stored one.
         random: the generator of the entry, made at its first use.
+        runs: how often this process has run each command, to space out checks of the state.
     """
 
     def __init__(self, definition: ClassDefinition) -> None:
@@ -42,6 +44,11 @@ class Circumstances:
         self.shift_ms = 0
         self.random: ClusterRandom | None = None
         self.timers = TimerTable()
+        self.runs: Counter[str] = Counter()
+
+    def enter(self, *, index: int, date_ms: int) -> None:
+        """Sets the time and the random numbers of an entry."""
+        self.index, self.date_ms, self.random = index, date_ms, None
 
     def require_command(self, action: str) -> None:
         if self.running_query is not None:
@@ -60,10 +67,11 @@ class CommandContext:
     """The time, random numbers and timers of the cluster: `self.context` of a `Replicated` object.
 
     They are equal on all nodes, and again when the log is replayed. Without a node, as in a unit
-    test, the time is 0 and timers do not fire.
+    test, the time begins at 0 and passes only in `advance`.
     """
 
-    def __init__(self, circumstances: Circumstances) -> None:
+    def __init__(self, instance: object, circumstances: Circumstances) -> None:
+        self._instance = instance
         self._circumstances = circumstances
 
     @property
@@ -109,7 +117,7 @@ class CommandContext:
         The timer is part of the state, so it survives restarts. Its arguments are copied now.
 
         Args:
-            delay_s: the least time until then. A command that is due runs before later calls.
+            delay_s: the least time until then. Timers fire in the order of their dates.
             method: a command of this class, such as `Bank.add_interest`.
             args: its arguments.
             kwargs: its keyword arguments.
@@ -121,12 +129,31 @@ class CommandContext:
         declared = circumstances.definition.method_of(method)
         if not declared.is_command:
             raise TypeError(f"a timer runs a command, and {declared.title} is a query")
-        since, keywords, values = declared.encode(args, kwargs)
+        since, keywords, values = declared.encode(args, kwargs, version=circumstances.version)
         circumstances.require_version(declared.name, since)
-        due_ms = circumstances.date_ms + math.ceil(max(delay_s, 0) * 1000)
+        # At least 1 ms, so a timer that schedules itself lets the time and other commands go on.
+        due_ms = circumstances.date_ms + max(math.ceil(max(delay_s, 0) * 1000), 1)
         return circumstances.timers.add((due_ms, declared.name, keywords, values))
 
     def cancel(self, timer: int) -> bool:
         """Cancels a timer; returns False if it has already fired or been cancelled."""
         self._circumstances.require_command("cancel a timer")
         return self._circumstances.timers.remove(timer) is not None
+
+    def advance(self, seconds: float) -> None:
+        """In a unit test, lets time pass and runs the timers that become due.
+
+        The exception of a timer is raised here.
+        """
+        circumstances = self._circumstances
+        if circumstances.is_replica or circumstances.depth:
+            raise RuntimeError("only a unit test can advance the time")
+        if not seconds >= 0:
+            raise ValueError(f"the time cannot advance by {seconds} s")
+        end_ms, timers = circumstances.date_ms + round(seconds * 1000), circumstances.timers
+        while timer := timers.take_due(end_ms):
+            due_ms, name, keywords, values = timer
+            circumstances.enter(index=circumstances.index + 1, date_ms=due_ms)
+            args, kwargs = circumstances.definition.decode(Arguments(1, keywords, values))
+            getattr(self._instance, name)(*args, **kwargs)
+        circumstances.enter(index=circumstances.index + 1, date_ms=end_ms)

@@ -4,16 +4,17 @@ import copy
 import dataclasses
 import inspect
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
+from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, mark_of
 from quorate.classes.values.annotations import ANYTHING
 from quorate.classes.values.catalog import TypeCatalog, hints_of
-from quorate.classes.values.checking import check_value
+from quorate.classes.values.checking import check_value, describe_mismatch
 from quorate.classes.values.codec import ValueCodec
-from quorate.classes.values.kinds import type_name
+from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
 
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
@@ -79,17 +80,27 @@ class DeclaredMethod:
             return False
         return True
 
-    def encode(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Arguments:
-        """Checks and encodes the arguments of a call, or raises `TypeError`."""
+    def encode(
+        self, args: tuple[Any, ...], kwargs: Mapping[str, Any], *, version: int | None = None
+    ) -> Arguments:
+        """Checks and encodes the arguments of a call, or raises `TypeError`.
+
+        Args:
+            args: the positional arguments.
+            kwargs: the keyword arguments.
+            version: the version in force, if a command makes the call. Later fields are then left
+                out, as in the state. Otherwise the call needs the version of each field it uses.
+        """
         since = self.since
         passed = self._pair_with_parameters(args, kwargs)
         for field, value in passed:
             since = max(since, field.since)
             if type(value) not in field.annotation.atoms:
                 place = f"{self.title}(): {field.name}"
-                since = max(since, check_value(value, field.annotation, self._catalog, place))
+                used = check_value(value, field.annotation, self._catalog, place)
+                since = since if version else max(since, used)
         try:
-            values = self._codec.encode((*args, *kwargs.values()))
+            values = self._codec.encode((*args, *kwargs.values()), version=version or since)
         except TypeError:
             for field, value in passed:  # once more, to name the parameter
                 self._codec.encode(value, f"{self.title}(): {field.name}")
@@ -107,7 +118,7 @@ class DeclaredMethod:
             raise TypeError(f"{self.title}(): {error}") from None
         pairs = []
         for name, value in bound.arguments.items():
-            values = [value]
+            values: Iterable[Any] = [value]
             if self._signature.parameters[name].kind in _VARIADIC:
                 values = value.values() if isinstance(value, dict) else value
             pairs += [(self.parameters[name], each) for each in values]
@@ -115,7 +126,14 @@ class DeclaredMethod:
 
 
 class _InstanceKind(RecordKind):
+    """The user's object. Its stored name is fixed, so that it cannot collide with a type's."""
+
     is_root = True
+
+    def __init__(self, cls: type, attributes: Mapping[str, DeclaredField]) -> None:
+        super().__init__(cls, attributes)
+        self.name = "self"
+        self.shape = (self.name, *self.shape[1:])
 
 
 class ClassDefinition:
@@ -147,10 +165,7 @@ class ClassDefinition:
             if mark is not None
         }
         self.reply_codec = ValueCodec(TypeCatalog(self._catalog))
-        kind = _InstanceKind(cls)
-        kind.name = "self"  # the class can be renamed
-        kind.declare(self.attributes)
-        self._catalog.add(kind)
+        self._catalog.add(_InstanceKind(cls, self.attributes))
         self.codec = ValueCodec(self._catalog)
         self._by_function = {
             member: self.methods[name]
@@ -163,7 +178,10 @@ class ClassDefinition:
     def _check_versions(self) -> None:
         added = {method.title: method.since for method in self.methods.values()}
         fields = {method.title: method.parameters for method in self.methods.values()}
-        for owner, declared in (self.codec.records() | fields).items():
+        for kind in self.codec.kinds():
+            if isinstance(kind, RecordKind):
+                fields[type_name(kind.cls)] = dict(kind.fields)
+        for owner, declared in fields.items():
             added |= {f"{name!r} of {owner}": field.since for name, field in declared.items()}
         for place, since in added.items():
             if since > self.version:
@@ -177,9 +195,8 @@ class ClassDefinition:
 
         A method of a base class stands for the method that overrides it.
         """
-        method = self._by_function.get(function) if callable(function) else None
-        if method is not None:
-            return method
+        if isinstance(function, Hashable) and function in self._by_function:
+            return self._by_function[function]
         name = getattr(function, "__name__", "")
         if name in self.methods and inspect.ismethod(function):
             raise TypeError(f"pass the method of the class, {self.name}.{name}, not of an instance")
@@ -196,13 +213,27 @@ class ClassDefinition:
         count = len(values) - len(arguments.keywords)
         return values[:count], dict(zip(arguments.keywords, values[count:], strict=True))
 
+    def check_assignment(self, field: DeclaredField, value: object) -> None:
+        """Raises `TypeError` if the value itself is wrong. Its parts are not looked at."""
+        if type(value) in field.annotation.atoms:
+            return
+        place = f"{self.name}.{field.name}"
+        if not field.annotation.accepts(value):
+            raise TypeError(describe_mismatch(place, value, field.annotation))
+        try:
+            if type(value) not in ATOMS:
+                self._catalog.kind_of(type(value))
+        except UnstorableError as error:
+            raise UnstorableError(f"{place} cannot be stored, because it is {error}") from None
+
     def check_state(self, instance: object) -> None:
         """Raises `TypeError` for a value that contradicts its annotation or cannot be stored.
 
         It takes as long as a snapshot.
         """
-        for name in self.attributes.keys() - vars(instance).keys():
-            raise TypeError(f"{self.name}.{name} has no value: give it a default")
+        for name in self.attributes:
+            if name not in vars(instance):
+                raise TypeError(f"{self.name}.{name} has no value: give it a default")
         check_value(instance, ANYTHING, self._catalog, self.name)
         for _ in self.codec.pieces(instance):
             pass

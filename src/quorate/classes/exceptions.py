@@ -90,19 +90,19 @@ def _has_python_wording(error: BaseException) -> bool:
     return last.tb_frame.f_code.co_code[last.tb_lasti] != _RAISE
 
 
-def store_exception(error: BaseException, codec: ValueCodec) -> StoredException:
+def store_exception(error: BaseException, codec: ValueCodec, version: int) -> StoredException:
     """Encodes an exception. A value that cannot be stored is replaced by the name of its type."""
 
     def encode(value: object) -> bytes:
         try:
-            return codec.encode(value)
+            return codec.encode(value, version=version)
         except UnstorableError:
             return codec.encode(f"<{type_name(type(value))}, which cannot be stored>")
 
     args, members = error.args, []
     if isinstance(error, BaseExceptionGroup):
         args = (error.message,)
-        members = [store_exception(member, codec) for member in error.exceptions]
+        members = [store_exception(member, codec, version) for member in error.exceptions]
     elif _has_python_wording(error):
         args = ()
     attributes = {name: encode(value) for name, value in sorted(_attributes(error).items())}
@@ -135,9 +135,7 @@ def rebuild_exception(
     if stored.members:
         args.append([rebuild_exception(member, None, codec) for member in stored.members])
     if not stored.classes:  # it must not end the caller's thread
-        return RuntimeError(
-            f"a replicated method has called sys.exit({', '.join(map(repr, args))})"
-        )
+        return RuntimeError("a replicated method has called sys.exit()", *args)
     if origin is not None and origin.wording is not None:
         args = [origin.wording]
     cls = _find_class(stored.classes) if origin is None else origin.cls

@@ -1,11 +1,11 @@
 """Runs the commands, timers and queries of one replicated object."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from contextlib import nullcontext
 from itertools import islice
 from typing import Any
 
-from quorate.classes.calls import Execution, decode_call
+from quorate.classes.calls import Invocation, decode_call
 from quorate.classes.context import Circumstances
 from quorate.classes.definition import Arguments
 from quorate.classes.errors import IncompatibleClassError, VersionNotInForceError
@@ -36,9 +36,7 @@ class Executor:
         self.instance: Replicated = host.definition.cls()
         self.circumstances: Circumstances = self.instance._circumstances  # noqa: SLF001
         self.circumstances.is_replica = True
-        self.circumstances.version = 1
         self.changes = 0
-        self._runs: Counter[str] = Counter()
         self._last_mistake = ""
 
     # ------------------------------------------------------------------ the state
@@ -58,15 +56,12 @@ class Executor:
 
     def enter(self, *, index: int, date_ms: int) -> None:
         """Sets the time and the random numbers of an entry."""
-        circumstances = self.circumstances
-        circumstances.index, circumstances.date_ms, circumstances.random = index, date_ms, None
+        self.circumstances.enter(index=index, date_ms=date_ms)
 
     def fire_timers(self) -> None:
-        """Runs the timers that are due. Those that they schedule wait for a later entry."""
-        timers = self.circumstances.timers
-        last_id = timers.last_id
+        """Runs the timers that are due, up to `TIMERS_PER_ENTRY`."""
         for _ in range(TIMERS_PER_ENTRY):
-            timer = timers.take_due(self.circumstances.date_ms, up_to_id=last_id)
+            timer = self.circumstances.timers.take_due(self.circumstances.date_ms)
             if timer is None:
                 return
             _, name, keywords, values = timer
@@ -75,7 +70,7 @@ class Executor:
     def upgrade(self, version: int) -> None:
         """Puts a version into force, and runs the user's `upgrade`."""
         self.circumstances.version = version
-        self._run_unattended(Execution("upgrade", "upgrade", (version,), {}))
+        self._run_unattended(Invocation("upgrade", "upgrade", (version,), {}))
 
     def apply(self, data: bytes) -> bytes:
         """Executes a command and returns its reply.
@@ -88,17 +83,17 @@ class Executor:
             self.circumstances.require_version(name, arguments.since)
         except VersionNotInForceError as error:
             return refusal(error)
-        execution = self._decode("command", name, arguments)
+        invocation, version = self._decode("command", name, arguments), self.circumstances.version
         try:
-            reply = self._host.replies.of_result(name, self._run(execution))
+            reply = self._host.replies.of_result(name, self._run(invocation), version)
         except BaseException as error:
             if is_local(error):
                 raise
-            reply = self._host.replies.of_exception(name, error, data)
+            reply = self._host.replies.of_exception(name, error, data, version)
         self._after_change(name)
         return limited(name, reply)
 
-    def _decode(self, kind: str, name: str, arguments: Arguments) -> Execution:
+    def _decode(self, kind: str, name: str, arguments: Arguments) -> Invocation:
         """Decodes a call. An error reply would not do: nodes of another release may execute it."""
         method = self._definition.methods.get(name)
         if method is None or method.is_command == (kind == "query"):
@@ -112,30 +107,30 @@ class Executor:
                 f"the log has a call of {method.title} that does not fit its parameters: start a "
                 "release that it fits. Keep old parameters, and mark new ones with `since`"
             )
-        return Execution(kind, name, args, kwargs)
+        return Invocation(kind, name, args, kwargs)
 
-    def _run(self, execution: Execution) -> object:
-        method = getattr(self.instance, execution.name)
+    def _run(self, invocation: Invocation) -> object:
+        method = getattr(self.instance, invocation.name)
         if self._host.around is None:
-            return method(*execution.args, **execution.kwargs)
-        with self._host.around(self.instance, execution):
-            return method(*execution.args, **execution.kwargs)
+            return method(*invocation.args, **invocation.kwargs)
+        with self._host.around(self.instance, invocation):
+            return method(*invocation.args, **invocation.kwargs)
 
-    def _run_unattended(self, execution: Execution) -> None:
+    def _run_unattended(self, invocation: Invocation) -> None:
         self.circumstances.depth += 1  # a query that `upgrade` calls is part of a command
         try:
-            self._run(execution)
+            self._run(invocation)
         except BaseException as error:
             if is_local(error):
                 raise
-            self._host.report(Incident(execution.kind, execution.name, error))
+            self._host.report(Incident(invocation.kind, invocation.name, error))
         finally:
             self.circumstances.depth -= 1
-        self._after_change(execution.name)
+        self._after_change(invocation.name)
 
     def _after_change(self, name: str) -> None:
         self.changes += 1
-        runs = self._runs[name] = self._runs[name] + 1
+        runs = self.circumstances.runs[name] = self.circumstances.runs[name] + 1
         if runs.bit_count() == 1:
             self._audit(name)
         pause_point()
@@ -150,7 +145,7 @@ class Executor:
             pieces = self._definition.codec.pieces(self.instance)
             if next(islice(pieces, AUDITED_PIECES, None), None) is None:
                 self._definition.check_state(self.instance)
-        except TypeError as error:
+        except Exception as error:  # noqa: BLE001 - a check runs methods of the user's values
             if str(error) != self._last_mistake:
                 self._last_mistake = str(error)
                 self._host.report(Incident("state", name, error))
@@ -169,20 +164,20 @@ class Executor:
         except VersionNotInForceError as error:
             return refusal(error)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - passed on to the caller
-            return self._host.replies.of_exception(name, error, data)
+            return self._host.replies.of_exception(name, error, data, circumstances.version)
         finally:
             circumstances.date_ms = entry_date_ms
 
-    def _answer(self, execution: Execution) -> bytes:
+    def _answer(self, invocation: Invocation) -> bytes:
         """Runs a query, and removes the keys that it has added to defaultdicts by reading them."""
         attributes = vars(self.instance).values()
         sizes = [(value, len(value)) for value in attributes if type(value) is defaultdict]
-        method = getattr(self.instance, execution.name)
-        around = self._host.around
-        with nullcontext() if around is None else around(self.instance, execution):
+        method = getattr(self.instance, invocation.name)
+        around, version = self._host.around, self.circumstances.version
+        with nullcontext() if around is None else around(self.instance, invocation):
             try:
-                result = method(*execution.args, **execution.kwargs)
-                return self._host.replies.of_result(execution.name, result)
+                result = method(*invocation.args, **invocation.kwargs)
+                return self._host.replies.of_result(invocation.name, result, version)
             finally:
                 for mapping, size in sizes:
                     while len(mapping) > size:

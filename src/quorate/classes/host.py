@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from quorate.classes.calls import CommandCall, Execution, QueryCall, decode_call, encode_call
+from quorate.classes.calls import CommandCall, Invocation, QueryCall, decode_call, encode_call
 from quorate.classes.replicated import Replicated, definition_of
 from quorate.classes.replies import ReplyCodec
 
@@ -27,7 +27,7 @@ class Incident(NamedTuple):
         return f"the {self.kind} {self.method}() has raised {self.error!r}"
 
 
-Around = Callable[[Any, Execution], AbstractContextManager[object]]
+Around = Callable[[Any, Invocation], AbstractContextManager[object]]
 """Takes the user's object; the method runs in the `with`, and its exception passes through."""
 
 
@@ -37,7 +37,7 @@ class ClassHost:
     Args:
         cls: the user's class.
         report: is told of each incident, by the thread that applies the log.
-        around: lets the simulator watch each execution.
+        around: lets the simulator watch each invocation.
 
     Raises:
         TypeError: the class or its initial state cannot be replicated.
@@ -83,4 +83,4 @@ class ClassHost:
     def describe(self, data: bytes) -> str:
         """Returns an encoded call as text, such as `transfer('a', 'b', 5)`."""
         name, arguments = decode_call(data)
-        return str(Execution("command", name, *self.definition.decode(arguments)))
+        return str(Invocation("command", name, *self.definition.decode(arguments)))

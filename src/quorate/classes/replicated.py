@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 from quorate.classes.context import Circumstances, CommandContext
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.marks import MethodMark, check_version, mark_of
-from quorate.classes.values.checking import describe_mismatch
+
+CHECKED_RUNS = 64
+"""A unit test checks the state after this many runs of a command, then at each power of two."""
 
 _RESERVED = ("context", "version")
 _MUTABLE = (list, dict, set, deque, bytearray)
@@ -63,7 +65,7 @@ class Replicated:
     @property
     def context(self) -> CommandContext:
         """The cluster's time, random numbers and timers."""
-        return CommandContext(self._circumstances)
+        return CommandContext(self, self._circumstances)
 
     def upgrade(self, version: int) -> None:
         """Override it to adapt the state. It runs once on every node when `version` takes force."""
@@ -89,9 +91,8 @@ class Replicated:
                     )
             elif circumstances.running_query is not None:
                 circumstances.require_command(f"set self.{name}")
-            elif not field.annotation.accepts(value):
-                place = f"{type(self).__name__}.{name}"
-                raise TypeError(describe_mismatch(place, value, field.annotation))
+            else:
+                circumstances.definition.check_assignment(field, value)
             object.__setattr__(self, name, value)
 
         def __delattr__(self, name: str) -> None:
@@ -120,7 +121,9 @@ class Replicated:
             circumstances.depth -= 1
             circumstances.running_query = outer_query
         if is_unit_test and mark.is_command:
-            circumstances.definition.check_state(self)
+            runs = circumstances.runs[name] = circumstances.runs[name] + 1
+            if runs <= CHECKED_RUNS or runs.bit_count() == 1:
+                circumstances.definition.check_state(self)
         return result
 
 
@@ -149,7 +152,7 @@ def _check_members(cls: type) -> None:
         if isinstance(member, _MUTABLE) and name not in annotated and name.islower():
             if not name.startswith("__"):
                 raise TypeError(f"{place} needs an annotation to be state, or ClassVar if constant")
-        elif mark_of(getattr(member, "__func__", None) or getattr(member, "fget", None)):
+        elif not inspect.isfunction(member) and (mark or mark_of(_wrapped_by(member))):
             raise TypeError(f"{place} is marked, so it cannot be a {type(member).__name__}")
         elif name == "upgrade" and (mark or inspect.iscoroutinefunction(member)):
             raise TypeError(f"{place} runs when the version is raised: make it a plain method")
@@ -158,3 +161,7 @@ def _check_members(cls: type) -> None:
             if inherited and (mark is None or mark.is_command != inherited.is_command):
                 decorator = "@command" if inherited.is_command else "@query"
                 raise TypeError(f"{place} overrides a method of {base.__name__}: add {decorator}")
+
+
+def _wrapped_by(member: object) -> object:
+    return member.fget if isinstance(member, property) else getattr(member, "__func__", None)

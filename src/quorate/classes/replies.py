@@ -6,7 +6,12 @@ from typing import Any
 
 import msgspec
 
-from quorate.classes.errors import ResultLostError, UnstorableError, VersionNotInForceError
+from quorate.classes.errors import (
+    IncompatibleClassError,
+    ResultLostError,
+    UnstorableError,
+    VersionNotInForceError,
+)
 from quorate.classes.exceptions import (
     ExceptionOrigin,
     StoredException,
@@ -35,15 +40,15 @@ class ReplyCodec:
         self._codec = codec
         self._origins: OrderedDict[int, ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
 
-    def of_result(self, name: str, result: object) -> bytes:
+    def of_result(self, name: str, result: object, version: int) -> bytes:
         try:
-            return _RESULT + self._codec.encode(result, "its result")
+            return _RESULT + self._codec.encode(result, "its result", version=version)
         except UnstorableError as error:
             return _LOST + f"{name} was executed, but {error}".encode(errors="replace")
 
-    def of_exception(self, name: str, error: BaseException, call: bytes) -> bytes:
+    def of_exception(self, name: str, error: BaseException, call: bytes, version: int) -> bytes:
         """Encodes an exception. The checksum of the call keeps apart the origins of equal ones."""
-        stored = store_exception(error, self._codec)
+        stored = store_exception(error, self._codec, version)
         reply = _EXCEPTION + msgspec.msgpack.encode((name, zlib.crc32(call), stored))
         self._origins[hash(reply)] = origin_of(error)
         self._origins.move_to_end(hash(reply))
@@ -54,18 +59,25 @@ class ReplyCodec:
     def result_of(self, reply: bytes) -> Any:  # noqa: ANN401 - the caller knows the type
         """Returns a new copy of the result, or raises the exception."""
         tag, body = reply[:1], reply[1:]
-        if tag == _RESULT:
-            return self._codec.decode(body)
         if tag == _LOST:
             raise ResultLostError(body.decode())
         if tag == _NOT_IN_FORCE:
             raise VersionNotInForceError(body.decode())
-        name, _, stored = _exception_decoder.decode(body)
+        try:
+            if tag == _RESULT:
+                return self._codec.decode(body)
+            error = self._rebuild(reply)
+        except IncompatibleClassError as unknown:  # the reply has come with a snapshot
+            raise ResultLostError(f"the command was executed, but {unknown}") from None
+        raise error
+
+    def _rebuild(self, reply: bytes) -> Exception:
+        name, _, stored = _exception_decoder.decode(reply[1:])
         origin = self._origins.get(hash(reply))
         error = rebuild_exception(stored, origin, self._codec)
         note = origin.note() if origin and origin.frames else f"Raised in {name}()."
         vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if it is frozen
-        raise error
+        return error
 
 
 def refusal(error: VersionNotInForceError) -> bytes:

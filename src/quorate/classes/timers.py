@@ -38,9 +38,9 @@ class TimerTable:
             heapq.heappop(self._order)
         return timer
 
-    def take_due(self, date_ms: int, *, up_to_id: int) -> StoredTimer | None:
-        """Removes and returns the first timer, if it is due and its id is not a later one."""
-        if not self._order or self._order[0][0] > date_ms or self._order[0][1] > up_to_id:
+    def take_due(self, date_ms: int) -> StoredTimer | None:
+        """Removes and returns the first timer, if it is due."""
+        if not self._order or self._order[0][0] > date_ms:
             return None
         return self.remove(self._order[0][1])
 

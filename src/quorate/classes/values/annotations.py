@@ -4,14 +4,18 @@ The rules are those of a type checker: an int is a float, a bool is an int, and 
 subclass is an instance of its base.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import Any
 
-from quorate.classes.values.kinds import ATOMS, type_name
+from quorate.classes.values.kinds import ATOMS, type_name, way_to_item
 
-Part = tuple[str, Any, Any, "Annotation"]
-"""A format for the way to a part of a value, its argument, the part, and the part's annotation."""
+Part = tuple[Callable[[Any], str], Any, Any, "Annotation"]
+"""A function that gives the way to a part of a value, its argument, the part, and its annotation.
+
+The way is computed only for an error.
+"""
 
 
 class Annotation:
@@ -36,9 +40,6 @@ class Annotation:
         return ()
 
 
-ANYTHING = Annotation("Any", object)
-
-
 class LiteralAnnotation(Annotation):
     def __init__(self, values: Sequence[object]) -> None:
         super().__init__(f"Literal[{', '.join(map(repr, values))}]")
@@ -56,8 +57,9 @@ class CollectionAnnotation(Annotation):
     def parts(self, value: Any) -> Iterable[Part]:
         if self._item.atoms.issuperset(map(type, value)):
             return ()
-        way = "[{}]" if isinstance(value, Sequence) else "{{...}}"
-        return ((way, at, item, self._item) for at, item in enumerate(value))
+        if isinstance(value, Sequence):
+            return ((way_to_item, at, item, self._item) for at, item in enumerate(value))
+        return ((str, "{...}", item, self._item) for item in value)
 
 
 class TupleAnnotation(Annotation):
@@ -71,7 +73,7 @@ class TupleAnnotation(Annotation):
         return isinstance(value, tuple) and len(value) == len(self._items)
 
     def parts(self, value: Any) -> Iterable[Part]:
-        return zip(repeat("[{}]"), range(len(value)), value, self._items)
+        return zip(repeat(way_to_item), range(len(value)), value, self._items)
 
 
 class MappingAnnotation(Annotation):
@@ -81,12 +83,12 @@ class MappingAnnotation(Annotation):
 
     def parts(self, value: Mapping[Any, Any]) -> Iterator[Part]:
         for key, item in value.items():
-            yield ".keys()", None, key, self._key
-            yield "[{!r}]", key, item, self._item
+            yield str, ".keys()", key, self._key
+            yield way_to_item, key, item, self._item
 
 
 class TypedDictAnnotation(Annotation):
-    """Attributes: `items` is filled later, because an item may have the type of its own dict."""
+    """A TypedDict. `items` is filled afterwards, because an item may have the dict's own type."""
 
     def __init__(self, cls: type, required: set[str]) -> None:
         super().__init__(type_name(cls))
@@ -97,7 +99,7 @@ class TypedDictAnnotation(Annotation):
         return isinstance(value, dict) and self._required <= value.keys() <= self.items.keys()
 
     def parts(self, value: Mapping[str, Any]) -> Iterable[Part]:
-        return (("[{!r}]", key, item, self.items[key]) for key, item in value.items())
+        return ((way_to_item, key, item, self.items[key]) for key, item in value.items())
 
 
 class UnionAnnotation(Annotation):
@@ -108,3 +110,17 @@ class UnionAnnotation(Annotation):
 
     def accepts(self, value: object) -> bool:
         return any(option.accepts(value) for option in self.options)
+
+
+class _AnyAnnotation(Annotation):
+    """Accepts everything. It still has parts, since a record in it has annotations of its own."""
+
+    def parts(self, value: Any) -> Iterable[Part]:
+        if isinstance(value, dict):
+            return MappingAnnotation("", dict, self, self).parts(value)
+        if type(value) in {list, tuple, set, frozenset, deque}:
+            return CollectionAnnotation("", object, self).parts(value)
+        return ()
+
+
+ANYTHING = _AnyAnnotation("Any", object)

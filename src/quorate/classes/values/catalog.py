@@ -1,10 +1,11 @@
 """The types that one replicated class can store, as its annotations name them."""
 
+import contextlib
 import inspect
 import types
 import typing
 from collections import Counter, abc
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from enum import Enum
 from typing import Annotated, Any, Literal, NewType, NotRequired, Required, TypeVar
 
@@ -30,7 +31,13 @@ from quorate.classes.values.kinds import (
     ValueKind,
     type_name,
 )
-from quorate.classes.values.records import DeclaredField, Default, RecordKind, record_kind_of
+from quorate.classes.values.records import (
+    DeclaredField,
+    Default,
+    RecordKind,
+    defaults_of,
+    record_kind_of,
+)
 
 _NUMBERS: dict[object, tuple[type, ...]] = {float: (float, int), complex: (complex, float, int)}
 _WRAPPERS = (Annotated, Required, NotRequired, typing.Final)
@@ -38,14 +45,17 @@ _ABSTRACT_MAPPINGS = (abc.Mapping, abc.MutableMapping)
 _ABSTRACT_COLLECTIONS = (
     abc.Iterable, abc.Collection, abc.Sequence, abc.MutableSequence, abc.Set, abc.MutableSet,
 )  # fmt: skip
+_LIBRARIES = {"abc", "builtins", "collections", "enum", "msgspec", "numbers", "typing"}
+"""Their classes that are not storable are no bases of a user's family of records either."""
 _ADVICE = "use a dataclass, NamedTuple, Struct, Enum or built-in type"
 
 
 class TypeCatalog:
     """The storable types: those of the standard library, and the user's that annotations name.
 
-    The subclasses of a named class are storable too. They are looked up when they are first met,
-    because they may be defined later than the replicated class.
+    The subclasses of a named class are storable too. They may be defined later than the replicated
+    class, so they are searched again whenever a type or a name is unknown. That may happen in any
+    thread: a kind is complete before it is added.
 
     Args:
         declared: a catalog to extend. The new one accepts records and enums that no annotation
@@ -77,35 +87,33 @@ class TypeCatalog:
         """Returns the kind of a type that is not an atom, or raises `UnstorableError`."""
         if cls in self.kinds:
             return self.kinds[cls]
-        name = type_name(cls)
+        self._add_late_subclasses()
         try:
-            if self._accepts_undeclared or issubclass(cls, tuple(self._bases)):
+            if self._accepts_undeclared or any(base in cls.__mro__ for base in self._bases):
                 kind = self._add_class(cls)
-            elif issubclass(cls, Enum) or record_kind_of(cls):
-                raise TypeError("no annotation of the replicated class names it")  # noqa: TRY301
             else:
-                kind = None
+                kind = self.kinds.get(cls)
         except TypeError as error:
-            raise UnstorableError(f"a value of type {name}: {error}") from None
-        if kind is None:
-            raise UnstorableError(f"a value of type {name}: {_ADVICE}")
-        return kind
+            raise UnstorableError(f"of type {type_name(cls)}, and {error}") from None
+        if kind is not None:
+            return kind
+        if issubclass(cls, Enum) or defaults_of(cls) is not None:
+            raise UnstorableError(f"of type {type_name(cls)}, which no annotation names")
+        raise UnstorableError(f"of type {type_name(cls)}: {_ADVICE}")
 
     def kind_named(self, name: str) -> ValueKind:
         """Returns the kind with a stored name, or raises `IncompatibleClassError`."""
-        if name in self._by_name:
-            return self._by_name[name]
-        found = [cls for base in self._bases for cls in subclasses(base) if type_name(cls) == name]
-        # `dataclass(slots=True)` replaces its class, and the first one remains until it is freed.
-        kind = self.find(found[-1]) if found else None
-        if kind is None:
-            raise IncompatibleClassError(f"no annotation names a type {name}, or a base of it")
-        return kind
+        if name not in self._by_name:
+            self._add_late_subclasses()
+        if name not in self._by_name:
+            raise IncompatibleClassError(f"the data has the type {name}, which this program lacks")
+        return self._by_name[name]
 
-    def records(self) -> dict[str, Mapping[str, DeclaredField]]:
-        """Returns the fields of each class with fields, by the name of the class."""
-        kinds = self._by_name.items()
-        return {name: kind.fields for name, kind in kinds if isinstance(kind, RecordKind)}
+    def _add_late_subclasses(self) -> None:
+        for base in self._bases:
+            for cls in _heirs(base):
+                with contextlib.suppress(TypeError):  # reported if a value of that class is met
+                    self._add_class(cls)
 
     def add(self, kind: ValueKind) -> None:
         other = self._by_name.setdefault(kind.name, kind)
@@ -114,7 +122,7 @@ class TypeCatalog:
                 f"{other.cls.__module__} and {kind.cls.__module__} both have a class {kind.name}, "
                 "and classes are stored by name: rename one"
             )
-        self.kinds[kind.cls] = kind
+        self.kinds[kind.cls] = other
 
     def _name_of(self, cls: type) -> str:
         return cls.__name__ if cls in ATOMS else self.kind_of(cls).name
@@ -124,26 +132,19 @@ class TypeCatalog:
         return atom or self.kind_named(name).cls
 
     def _add_class(self, cls: type) -> ValueKind | None:
+        """Adds an enum or a record; returns None for any other class."""
+        if cls in self.kinds:
+            return self.kinds[cls]
         if issubclass(cls, Enum):
             self.add(EnumKind(cls))
-            return self.kinds[cls]
-        record = record_kind_of(cls)
-        if record is None:
-            return None
-        kind, defaults = record
-        self.add(kind)
-        try:
-            hints = hints_of(cls)
-            kind.declare(
-                {
-                    name: self.declare(name, hints.get(name, Any), default, f"{kind.name}.{name}")
-                    for name, default in defaults.items()
-                }
-            )
-        except TypeError:
-            del self.kinds[cls], self._by_name[kind.name]
-            raise
-        return kind
+        elif (defaults := defaults_of(cls)) is not None:
+            hints, owner = hints_of(cls), type_name(cls)
+            fields = {
+                name: self.declare(name, hints.get(name, Any), default, f"{owner}.{name}")
+                for name, default in defaults.items()
+            }
+            self.add(record_kind_of(cls, fields))
+        return self.kinds.get(cls)
 
     # ------------------------------------------------------------------ annotations
 
@@ -184,7 +185,7 @@ class TypeCatalog:
             for value in arguments:
                 self._read(type(value))
             return LiteralAnnotation(arguments)
-        if not isinstance(origin, type):
+        if not isinstance(origin, type) or origin is abc.Callable:  # type: ignore[comparison-overlap]
             raise TypeError(f"{hint!r} cannot be stored: {_ADVICE}")
         if origin is tuple and hasattr(hint, "__args__") and ... not in arguments:
             return TupleAnnotation([self._read(argument) for argument in arguments])
@@ -205,12 +206,11 @@ class TypeCatalog:
         if typing.is_typeddict(cls):
             return self._read_typed_dict(cls)
         if isinstance(kind, MappingKind) or cls in _ABSTRACT_MAPPINGS:
-            return MappingAnnotation(
-                text, cls, first, self._read(int) if cls is Counter else second
-            )
+            item = self._read(int) if cls is Counter else second
+            return MappingAnnotation(text, cls, first, item)
         if isinstance(kind, CollectionKind) or cls in _ABSTRACT_COLLECTIONS:
             return CollectionAnnotation(text, cls, first)
-        if kind is None:
+        if kind is None or isinstance(kind, RecordKind | EnumKind):
             self._add_family(cls)
         return Annotation(text, cls)
 
@@ -218,15 +218,14 @@ class TypeCatalog:
         """Adds a class of the user's. A base that is not storable itself needs a storable heir."""
         if base in self._bases:
             return
-        self._bases.append(base)
-        is_storable = self._add_class(base) is not None
-        latest = {(cls.__module__, cls.__qualname__): cls for cls in subclasses(base)}
-        if base.__module__.partition(".")[0] in {"builtins", "collections", "typing"}:
-            latest.clear()
-        heirs = [self.kinds.get(cls) or self._add_class(cls) for cls in latest.values()]
-        if not is_storable and not any(heirs):
+        heirs = [] if base.__module__.partition(".")[0] in _LIBRARIES else [base, *_heirs(base)]
+        self._bases.append(base)  # first, because a field may have the type of its own class
+        try:
+            if not [cls for cls in heirs if self._add_class(cls)]:
+                raise TypeError(f"{type_name(base)} cannot be stored: {_ADVICE}")  # noqa: TRY301
+        except TypeError:
             self._bases.remove(base)
-            raise TypeError(f"{type_name(base)} cannot be stored: {_ADVICE}")
+            raise
 
     def _read_typed_dict(self, cls: Any) -> Annotation:
         if cls not in self._named:
@@ -259,8 +258,14 @@ def hints_of(owner: type | Callable[..., Any]) -> dict[str, Any]:
         ) from None
 
 
+def _heirs(base: type) -> list[type]:
+    """Returns the subclasses, without those that `dataclass(slots=True)` has replaced."""
+    return list({(cls.__module__, cls.__qualname__): cls for cls in subclasses(base)}.values())
+
+
 def subclasses(base: type) -> Iterator[type]:
     """Yields all loaded classes that derive from a class."""
-    for cls in type.__subclasses__(base):
+    direct: list[type] = type.__subclasses__(base)
+    for cls in direct:
         yield cls
         yield from subclasses(cls)

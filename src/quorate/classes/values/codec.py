@@ -1,41 +1,50 @@
 """Encodes and decodes values with the types of one catalog."""
 
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Iterator
 from typing import Any
 
 from quorate.classes.values.catalog import TypeCatalog
-from quorate.classes.values.kinds import ATOMS
-from quorate.classes.values.records import DeclaredField
-from quorate.classes.values.stream import ValueReader, ValueWriter, pack, unpack
+from quorate.classes.values.kinds import ATOMS, ValueKind
+from quorate.classes.values.stream import PieceReader, PieceWriter, pack, unpack
+
+ANY_VERSION = sys.maxsize
 
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
 
 class ValueCodec:
-    """Encodes a value at once or in pieces. `place` begins the way to a part in an error.
+    """Encodes a value at once or in pieces.
 
-    Encoding raises `UnstorableError`. Decoding raises `IncompatibleClassError` for what this
+    Encoding raises `UnstorableError`, whose text begins with `place`. It leaves out the fields that
+    versions after `version` add, so that all releases that know this version give equal bytes.
+
+    Decoding gives such fields their defaults. It raises `IncompatibleClassError` for what this
     release lacks, and `ValueError` for damaged bytes.
     """
 
     def __init__(self, catalog: TypeCatalog) -> None:
         self._catalog = catalog
 
-    def pieces(self, value: object, place: str = "the value") -> Iterator[bytes]:
+    def pieces(
+        self, value: object, place: str = "the value", *, version: int = ANY_VERSION
+    ) -> Iterator[bytes]:
         """Yields pieces of bounded size and cost. The value must not change meanwhile."""
-        return ValueWriter(self._catalog, place).pieces(value)
+        return PieceWriter(self._catalog, place, version).pieces(value)
 
-    def reader(self) -> ValueReader:
+    def reader(self) -> PieceReader:
         """Returns a reader for the pieces of one value."""
-        return ValueReader(self._catalog)
+        return PieceReader(self._catalog)
 
-    def encode(self, value: object, place: str = "the value") -> bytes:
-        """Encodes a value at once."""
+    def encode(
+        self, value: object, place: str = "the value", *, version: int = ANY_VERSION
+    ) -> bytes:
+        """Encodes a value at once, for `decode`."""
         if type(value) in ATOMS:
             return pack((_ATOM, value))
         if type(value) is tuple and ATOMS.issuperset(map(type, value)):
             return pack((_FLAT_TUPLE, *value))
-        return pack((_PIECES, *self.pieces(value, place)))
+        return pack((_PIECES, *self.pieces(value, place, version=version)))
 
     def decode(self, data: bytes) -> Any:
         form, *items = unpack(data)
@@ -48,6 +57,6 @@ class ValueCodec:
             reader.feed(piece)
         return reader.value
 
-    def records(self) -> dict[str, Mapping[str, DeclaredField]]:
-        """Returns the fields of each class with fields, by the name of the class."""
-        return self._catalog.records()
+    def kinds(self) -> list[ValueKind]:
+        """Returns the kinds of the storable types that are known so far."""
+        return list(self._catalog.kinds.values())

@@ -4,6 +4,8 @@ A value that is not an atom has a *shape* and *parts*. The shape is the name of 
 many values have in common, such as the names of their fields. The parts are values again.
 """
 
+# ruff: noqa: ARG002 - a kind uses only some parameters of the common methods
+
 from abc import ABC, abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
@@ -23,7 +25,11 @@ from quorate.classes.errors import IncompatibleClassError, UnstorableError
 ATOMS = frozenset({type(None), bool, int, float, str, bytes})
 """The types that MessagePack keeps. Their subclasses are not atoms."""
 
+LONG_ATOM = 32 * 1024
+"""A longer str or bytes is cut into parts of this length."""
+
 ValueShape = tuple[Any, ...]
+TakenApart = tuple[ValueShape, Iterable[Any]]
 
 
 class Recipe(NamedTuple):
@@ -59,14 +65,17 @@ class ValueKind(ABC):
         self.shape: ValueShape = (self.name,)
 
     @abstractmethod
-    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
-        """Returns the shape and the parts of a value, or raises `UnstorableError`."""
+    def take_apart(self, value: Any, version: int) -> TakenApart:
+        """Returns the shape and the parts of a value, or raises `UnstorableError`.
+
+        Fields that a later version of the replicated class adds are left out.
+        """
 
     @abstractmethod
     def recipe(self, details: list[Any]) -> Recipe:
         """Returns the recipe for the shape that has these items after the name."""
 
-    def locate(self, value: Any, part: object) -> str:  # noqa: ARG002 - for subclasses
+    def locate(self, value: Any, part: object) -> str:
         """Returns the way from a value to one of its parts, such as `[3]` or `.name`."""
         return ""
 
@@ -74,6 +83,12 @@ class ValueKind(ABC):
 def type_name(cls: type) -> str:
     """Returns the stored name of a type. It has no module, so that a class can be moved."""
     return cls.__qualname__.rpartition("<locals>.")[2]
+
+
+def way_to_item(key: object) -> str:
+    """Returns `[key]` for a message. The text of other keys may differ between nodes."""
+    is_shown = type(key) in {str, bytes, int, UUID} or isinstance(key, Enum)
+    return f"[{key!r}]" if is_shown else "[...]"
 
 
 class ScalarKind(ValueKind):
@@ -86,22 +101,27 @@ class ScalarKind(ValueKind):
         join: Callable[..., Any] | None = None,
     ) -> None:
         super().__init__(cls)
-        self._split, self._join = split, join or cls
+        self._split = split
+        self._join: Callable[..., Any] = join or cls
 
-    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+    def take_apart(self, value: Any, version: int) -> TakenApart:
         return self.shape, self._split(value)
 
-    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+    def recipe(self, details: list[Any]) -> Recipe:
         return Recipe(None, lambda _, parts: self._join(*parts))
 
 
 class EnumKind(ValueKind):
     """Members are stored by name, since `auto()` renumbers them. Flags are stored as their bits."""
 
-    def take_apart(self, value: Enum) -> tuple[ValueShape, Iterable[Any]]:
-        return self.shape, (value.value if isinstance(value, Flag) else value.name,)
+    def take_apart(self, value: Enum, version: int) -> TakenApart:
+        if isinstance(value, Flag):
+            return self.shape, (value.value,)
+        if self.cls.__members__.get(value.name) is not value:
+            raise UnstorableError(f"a {self.name} that `_missing_` has made: declare the member")
+        return self.shape, (value.name,)
 
-    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+    def recipe(self, details: list[Any]) -> Recipe:
         return Recipe(None, lambda _, parts: self._member(parts[0]))
 
     def _member(self, stored: int | str) -> object:
@@ -120,7 +140,7 @@ class CollectionKind(ValueKind):
         self.is_unordered = cls in {set, frozenset}
         self._add = add
 
-    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+    def take_apart(self, value: Any, version: int) -> TakenApart:
         if self.cls is deque:
             return (self.name, value.maxlen), value
         return self.shape, value
@@ -141,16 +161,21 @@ class CollectionKind(ValueKind):
         return next((f"[{at}]" for at, item in enumerate(value) if item is part), "")
 
 
-class BytearrayKind(ValueKind):
-    """A bytearray has one part: its bytes."""
+class TextKind(ValueKind):
+    """A bytearray, or a str or bytes that is longer than `LONG_ATOM`."""
 
-    has_identity = True
+    def __init__(self, cls: type[str | bytes | bytearray]) -> None:
+        super().__init__(cls)
+        self.has_identity = cls is bytearray
 
-    def take_apart(self, value: bytearray) -> tuple[ValueShape, Iterable[Any]]:
-        return self.shape, (bytes(value),)
+    def take_apart(self, value: Any, version: int) -> TakenApart:
+        parts = (value[at : at + LONG_ATOM] for at in range(0, len(value), LONG_ATOM))
+        return self.shape, map(bytes, parts) if self.has_identity else parts
 
-    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
-        return Recipe(bytearray, lambda value, parts: value.__iadd__(parts[0]))
+    def recipe(self, details: list[Any]) -> Recipe:
+        if self.has_identity:
+            return Recipe(bytearray, lambda value, parts: value.__iadd__(b"".join(parts)), step=1)
+        return Recipe(None, lambda _, parts: self.cls().join(parts))
 
 
 class MappingKind(ValueKind):
@@ -158,10 +183,10 @@ class MappingKind(ValueKind):
 
     has_identity = True
 
-    def take_apart(self, value: Mapping[Any, Any]) -> tuple[ValueShape, Iterable[Any]]:
+    def take_apart(self, value: Mapping[Any, Any], version: int) -> TakenApart:
         return self.shape, chain.from_iterable(value.items())
 
-    def recipe(self, details: list[Any]) -> Recipe:  # noqa: ARG002 - it has none
+    def recipe(self, details: list[Any]) -> Recipe:
         return Recipe(self.cls, self._fill, step=2)
 
     def _fill(self, value: Any, parts: list[Any]) -> Any:
@@ -170,7 +195,7 @@ class MappingKind(ValueKind):
         return value
 
     def locate(self, value: Mapping[Any, Any], part: object) -> str:
-        return next((f"[{key!r}]" for key, item in value.items() if item is part), ".keys()")
+        return next((way_to_item(key) for key, item in value.items() if item is part), ".keys()")
 
 
 class DefaultdictKind(MappingKind):
@@ -185,14 +210,16 @@ class DefaultdictKind(MappingKind):
         super().__init__(defaultdict)
         self._name_of, self._type_of = name_of, type_of
 
-    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
+    def take_apart(self, value: Any, version: int) -> TakenApart:
         factory = value.default_factory
         if factory is not None and not isinstance(factory, type):
             raise UnstorableError(
                 "a defaultdict whose factory is not a class: use one such as list or int, or a "
                 "dict with setdefault()"
             )
-        return (self.name, factory and self._name_of(factory)), super().take_apart(value)[1]
+        # A query between two pieces may add and remove a key, which moves the entries.
+        parts = chain.from_iterable(zip(list(value), list(value.values()), strict=True))
+        return (self.name, factory and self._name_of(factory)), parts
 
     def recipe(self, details: list[Any]) -> Recipe:
         factory = details[0] and self._type_of(details[0])
@@ -214,7 +241,9 @@ STANDARD_KINDS: tuple[ValueKind, ...] = (
     CollectionKind(list, list.extend),
     CollectionKind(deque, deque.extend),
     CollectionKind(set, set.update),
-    BytearrayKind(bytearray),
+    TextKind(str),
+    TextKind(bytes),
+    TextKind(bytearray),
     MappingKind(dict),
     MappingKind(OrderedDict),
     MappingKind(Counter),

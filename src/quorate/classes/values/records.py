@@ -12,9 +12,9 @@ from typing import Any
 
 import msgspec
 
-from quorate.classes.errors import IncompatibleClassError
+from quorate.classes.errors import IncompatibleClassError, UnstorableError
 from quorate.classes.values.annotations import Annotation
-from quorate.classes.values.kinds import Recipe, ValueKind, ValueShape
+from quorate.classes.values.kinds import Recipe, TakenApart, ValueKind, type_name
 
 Default = Callable[[], Any] | None
 """Makes the default of a field; None if it has none."""
@@ -37,9 +37,8 @@ class DeclaredField:
     default: Default
     since: int
 
-    def is_left_out(self, value: object) -> bool:
-        """Whether the value is the default of a field that earlier releases do not know."""
-        if self.since == 1 or self.default is None:
+    def is_default(self, value: object) -> bool:
+        if self.default is None:
             return False
         default = self.default()
         # Equality alone takes 0 for False, and Decimal("1.0") for Decimal("1").
@@ -51,67 +50,71 @@ class RecordKind(ValueKind):
 
     No constructor runs: `__post_init__` has already had its effect on the stored values.
 
-    Attributes:
-        fields: empty until `declare`, because a field may have the type of its own class.
+    Args:
+        cls: the class.
+        fields: its fields by name, in the order of their declaration.
+        has_identity: false for a frozen class that compares by value.
     """
 
-    def __init__(self, cls: type[Any], *, has_identity: bool = True) -> None:
+    def __init__(
+        self, cls: type[Any], fields: Mapping[str, DeclaredField], *, has_identity: bool = True
+    ) -> None:
         super().__init__(cls)
-        self.has_identity = has_identity
-        self.fields: Mapping[str, DeclaredField] = {}
-        self._has_dict = cls.__dictoffset__ != 0
-        self._get_all: Callable[[Any], tuple[Any, ...]] | None = None
-        for name, member in inspect.getmembers_static(cls):
-            if isinstance(member, cached_property):
-                raise TypeError(
-                    f"{self.name}.{name} is a cached_property, which lets a query change the "
-                    "state: make it a property"
-                )
-
-    def declare(self, fields: Mapping[str, DeclaredField]) -> None:
+        _refuse_cached_properties(cls)
         self.fields = fields
-        self.shape = (self.name, *fields)
-        if len(fields) > 1 and all(field.since == 1 for field in fields.values()):
-            self._get_all = attrgetter(*fields)
+        self.has_identity = has_identity
+        self._names = sorted(fields)  # so a release that reorders them gives equal bytes
+        self._latest_version = max((field.since for field in fields.values()), default=1)
+        self._has_dict = cls.__dictoffset__ != 0
+        self._get_all = attrgetter(*self._names) if len(fields) > 1 else None
+        self.shape = (self.name, *self._names)
 
-    def take_apart(self, value: Any) -> tuple[ValueShape, Iterable[Any]]:
-        if self._get_all and (not self._has_dict or vars(value).keys() == self.fields.keys()):
+    def take_apart(self, value: Any, version: int) -> TakenApart:
+        has_only_fields = not self._has_dict or vars(value).keys() == self.fields.keys()
+        if self._get_all and has_only_fields and version >= self._latest_version:
             try:
                 return self.shape, self._get_all(value)
             except AttributeError:
                 pass  # a slot is not set
-        stored = self._stored_attributes(value)
+        stored = self._stored_attributes(value, version)
         return (self.name, *stored), tuple(stored.values())
 
-    def _stored_attributes(self, value: object) -> dict[str, Any]:
+    def _stored_attributes(self, value: object, version: int) -> dict[str, Any]:
         stored = {}
-        for name, field in self.fields.items():
+        for name in self._names:
             part = getattr(value, name, _UNSET)
-            if part is not _UNSET and not field.is_left_out(part):
+            if self.fields[name].since > version:
+                continue
+            if part is not _UNSET:
                 stored[name] = part
-        if self._has_dict:
-            # `Box[int]()` notes its alias in the instance.
-            for name in sorted(vars(value).keys() - self.fields.keys() - {"__orig_class__"}):
-                stored[_UNDECLARED + name] = vars(value)[name]
+            elif not self._may_be_unset(name):
+                raise UnstorableError(f"a {type_name(self.cls)} without its field {name!r}")
+        for name, part in vars(value).items() if self._has_dict else ():
+            if name not in self.fields and name != "__orig_class__":  # set by `Box[int]()`
+                stored[_UNDECLARED + name] = part
         return stored
 
     def recipe(self, details: list[Any]) -> Recipe:
         for name in details:
             if name not in self.fields and not name.startswith(_UNDECLARED):
-                raise IncompatibleClassError(f"{self.name} has no field {name!r}")
-        names = [name.removeprefix(_UNDECLARED) for name in details]
+                raise IncompatibleClassError(f"{type_name(self.cls)} has no field {name!r}")
+        stored = [name.removeprefix(_UNDECLARED) for name in details]
         defaults = []
         for name, field in self.fields.items():
-            if name not in names and field.default is not None:
-                names.append(name)
+            if name not in stored and field.default is not None:
+                stored.append(name)
                 defaults.append(field.default)
-            elif name not in names and not self._may_be_unset(name):
-                raise IncompatibleClassError(f"{self.name}.{name} is new, so it needs a default")
+            elif name not in stored and not self._may_be_unset(name):
+                raise IncompatibleClassError(
+                    f"{type_name(self.cls)}.{name} is new, so it needs a default"
+                )
+        names = [name for name in dict.fromkeys((*self.fields, *stored)) if name in stored]
+        positions = [stored.index(name) for name in names]
 
         def finish(value: Any, parts: list[Any]) -> Any:
-            for default in defaults:
-                parts.append(default())  # noqa: PERF401 - there are mostly none
-            return self._fill(value, zip(names, parts, strict=True))
+            if defaults:
+                parts += [default() for default in defaults]
+            return self._fill(value, zip(names, map(parts.__getitem__, positions), strict=True))
 
         return Recipe(self._start if self.has_identity else None, finish)
 
@@ -129,20 +132,20 @@ class RecordKind(ValueKind):
         return value
 
     def locate(self, value: Any, part: object) -> str:
-        stored = self._stored_attributes(value).items()
+        stored = self._stored_attributes(value, self._latest_version).items()
         return next((f".{name.lstrip(_UNDECLARED)}" for name, item in stored if item is part), "")
 
 
-class _StructKind(RecordKind):
-    def __init__(self, cls: type[msgspec.Struct]) -> None:
-        config = cls.__struct_config__
-        super().__init__(cls, has_identity=not (config.frozen and config.eq))
-        if hasattr(cls, "__post_init__"):
+def _refuse_cached_properties(cls: type) -> None:
+    for name, member in inspect.getmembers_static(cls):
+        if isinstance(member, cached_property):
             raise TypeError(
-                f"{self.name} is a Struct with __post_init__, which would run again when a "
-                "snapshot is restored: make it a dataclass"
+                f"{type_name(cls)}.{name} is a cached_property, which lets a query change the "
+                "state: make it a property"
             )
 
+
+class _StructKind(RecordKind):
     def _start(self) -> Any:
         return self.cls(**dict.fromkeys(self.fields))
 
@@ -163,30 +166,45 @@ class _NamedTupleKind(RecordKind):
         return value
 
 
-def record_kind_of(cls: type[Any]) -> tuple[RecordKind, dict[str, Default]] | None:
-    """Returns the kind of a class and the defaults of all its fields; None if it is no record."""
+def defaults_of(cls: type[Any]) -> dict[str, Default] | None:
+    """Returns the default of each field of a class, or None if the class is no record."""
     if issubclass(cls, msgspec.Struct):
-        struct_fields = msgspec.structs.fields(cls)
-        defaults = {each.name: _default(each, msgspec.NODEFAULT) for each in struct_fields}
-        return _StructKind(cls), defaults
+        return {
+            each.name: _default(each, msgspec.NODEFAULT) for each in msgspec.structs.fields(cls)
+        }
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
         given = cls._field_defaults  # type: ignore[attr-defined]
-        defaults = {name: constant(given[name]) if name in given else None for name in cls._fields}
-        return _NamedTupleKind(cls, has_identity=False), defaults
+        return {name: constant(given[name]) if name in given else None for name in cls._fields}
     if dataclasses.is_dataclass(cls) and _is_plain_object(cls):
-        options = cls.__dataclass_params__  # type: ignore[attr-defined]
-        fields = dataclasses.fields(cls)
-        defaults = {each.name: _default(each, dataclasses.MISSING) for each in fields}
-        return RecordKind(cls, has_identity=not (options.frozen and options.eq)), defaults
+        return {each.name: _default(each, dataclasses.MISSING) for each in dataclasses.fields(cls)}
     return None
+
+
+def record_kind_of(cls: type[Any], fields: Mapping[str, DeclaredField]) -> RecordKind:
+    """Returns the kind of a record, or raises `TypeError` if its values cannot be restored."""
+    if issubclass(cls, tuple):
+        return _NamedTupleKind(cls, fields, has_identity=False)
+    is_struct = hasattr(cls, "__struct_config__")
+    if is_struct and hasattr(cls, "__post_init__"):
+        raise TypeError(
+            f"{type_name(cls)} is a Struct with __post_init__, which would run again when a "
+            "snapshot is restored: make it a dataclass"
+        )
+    options = cls.__struct_config__ if is_struct else cls.__dataclass_params__
+    has_identity = not (options.frozen and options.eq)
+    # In a cycle, such a value would be hashed before it has got its fields.
+    if has_identity and inspect.isfunction(cls.__hash__):
+        raise TypeError(
+            f"{type_name(cls)} is hashed by fields that can change: make it frozen, with eq=True"
+        )
+    return (_StructKind if is_struct else RecordKind)(cls, fields, has_identity=has_identity)
 
 
 def _is_plain_object(cls: type[Any]) -> bool:
     """Whether instances have no contents but fields and `__dict__`; a subclass of list has."""
-    members = inspect.getmembers_static(cls, inspect.ismemberdescriptor)
-    if any(name not in cls.__dataclass_fields__ for name, _ in members):
-        return False
-    return all(base is object or base.__module__ != "builtins" for base in cls.__mro__)
+    slots = inspect.getmembers_static(cls, inspect.ismemberdescriptor)
+    has_only_fields = all(name in cls.__dataclass_fields__ for name, _ in slots)
+    return has_only_fields and cls.__new__ is object.__new__
 
 
 def _default(field: Any, missing: object) -> Default:

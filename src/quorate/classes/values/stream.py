@@ -17,6 +17,7 @@ Equal values give equal pieces in every process, provided that they share the sa
 """
 
 import heapq
+from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from operator import length_hint
@@ -26,7 +27,7 @@ import msgspec
 
 from quorate.classes.errors import UnstorableError
 from quorate.classes.values.catalog import TypeCatalog
-from quorate.classes.values.kinds import ATOMS, Recipe, ValueKind, ValueShape, type_name
+from quorate.classes.values.kinds import ATOMS, LONG_ATOM, Recipe, ValueKind, ValueShape, type_name
 from quorate.replica.state_machine import SECTION_BYTES
 
 _OPEN, _CLOSE, _SHAPE, _AGAIN = -1, -2, -3, -4
@@ -37,19 +38,57 @@ _TOKEN_WEIGHT = 32
 """A piece ends at a weight of `SECTION_BYTES`: this much per token, plus the lengths of atoms."""
 _INLINE_PARTS = 64
 _SORTED_AT_ONCE = 1024
+_FILLED_AT_ONCE = 1024
 _END_PIECE = object()
 
 
-class ValueWriter:
-    """Encodes one value. The value must not change until the last piece has been taken."""
+class _ObjectNumbers:
+    """Numbers objects by their addresses, in the order in which they are first met.
 
-    def __init__(self, catalog: TypeCatalog, place: str) -> None:
+    A dict with millions of entries would take 100 bytes for each, and stop the node while it grows.
+    This table has an array for each page of memory that holds such an object, with a slot for every
+    16 bytes: no object is smaller.
+    """
+
+    _EMPTY_PAGE = array("I", [0]) * 512
+
+    def __init__(self) -> None:
+        self._pages: dict[int, array[int]] = {}
+        self._count = 0
+
+    def earlier_number(self, value: object) -> int | None:
+        """Returns the number of an object that was met before; else gives it the next one."""
+        number, slot = divmod(id(value) >> 4, 512)
+        page = self._pages.get(number)
+        if page is None:
+            page = self._pages[number] = self._EMPTY_PAGE[:]
+        if page[slot]:
+            return page[slot] - 1
+        page[slot] = self._count = self._count + 1
+        return None
+
+
+class PieceWriter:
+    """Encodes one value. The value must not change until the last piece has been taken.
+
+    Args:
+        catalog: the storable types.
+        place: begins the way to a part in an error.
+        version: fields that later versions add are left out.
+        is_member: whether the value is a member of a set, which must not have an identity.
+    """
+
+    def __init__(
+        self, catalog: TypeCatalog, place: str, version: int, *, is_member: bool = False
+    ) -> None:
         self._catalog = catalog
         self._place = place
+        self._version = version
+        self._is_member = is_member
         self._tokens: list[Any] = []
         self._weight = 0
         self._shapes: dict[ValueShape, int] = dict(_FIRST_SHAPES)
-        self._numbers: dict[int, int] = {}  # of mutable values, by `id`
+        self._mutables = _ObjectNumbers()
         self._open: list[Any] = []
         self._levels: list[Iterator[Any]] = []
 
@@ -61,9 +100,9 @@ class ValueWriter:
             for part in levels[-1]:
                 if self._weight >= SECTION_BYTES or part is _END_PIECE:
                     yield self._take_piece()
-                if type(part) in ATOMS:
+                if type(part) in ATOMS and (length := length_hint(part)) <= LONG_ATOM:
                     tokens.append(part)
-                    self._weight += _TOKEN_WEIGHT + length_hint(part)
+                    self._weight += _TOKEN_WEIGHT + length
                 elif part is not _END_PIECE and self._begin(part):
                     break
             else:
@@ -82,16 +121,14 @@ class ValueWriter:
     def _begin(self, value: object) -> bool:
         """Writes the first token of a value; returns whether its parts have yet to be written."""
         self._weight += _TOKEN_WEIGHT
-        if id(value) in self._numbers:
-            self._tokens.append((_AGAIN, self._numbers[id(value)]))
-            return False
         try:
             kind = self._catalog.kinds.get(type(value)) or self._catalog.kind_of(type(value))
-            shape, parts = kind.take_apart(value)
+            if kind.has_identity and self._write_again(kind, value):
+                return False
+            shape, parts = kind.take_apart(value, self._version)
         except UnstorableError as error:
-            raise self._located(error, value) from None
-        if kind.has_identity:
-            self._numbers[id(value)] = len(self._numbers)
+            way = self._way_to(value)
+            raise UnstorableError(f"{way} cannot be stored, because it is {error}") from None
         number = self._shapes.get(shape)
         if number is None:
             number = self._shapes[shape] = len(self._shapes)
@@ -104,6 +141,15 @@ class ValueWriter:
         self._open.append(value)
         self._levels.append(iter(parts))
         return True
+
+    def _write_again(self, kind: ValueKind, value: object) -> bool:
+        """Refers to a mutable value if it has been written; returns whether it has."""
+        if self._is_member:  # equal ones could not be sorted, and a cycle would never end
+            raise UnstorableError(f"a mutable {kind.name} in a set: make it frozen, or use a list")
+        number = self._mutables.earlier_number(value)
+        if number is not None:
+            self._tokens.append((_AGAIN, number))
+        return number is not None
 
     def _write_whole(self, shape: int, parts: Collection[Any]) -> bool:
         if len(parts) > _INLINE_PARTS or not ATOMS.issuperset(map(type, parts)):
@@ -129,32 +175,22 @@ class ValueWriter:
 
     def _sort_key(self, member: object) -> list[bytes]:
         try:
-            if type(member) not in ATOMS and type(member).__hash__ is object.__hash__:
-                self._catalog.kind_of(type(member))
-                raise UnstorableError(  # noqa: TRY301
-                    f"a set of {type(member).__name__}, which is hashed by its address: use a "
-                    "list, or a set of its keys"
-                )
-        except UnstorableError as error:
-            raise self._located(error, member) from None
-        try:
-            return list(ValueWriter(self._catalog, "").pieces(member))
+            return list(
+                PieceWriter(self._catalog, "", self._version, is_member=True).pieces(member)
+            )
         except UnstorableError as error:
             raise UnstorableError(f"{self._way_to(member)}{error}") from None
-
-    def _located(self, error: UnstorableError, value: object) -> UnstorableError:
-        return UnstorableError(f"{self._way_to(value)} cannot be stored, because it is {error}")
 
     def _way_to(self, value: object) -> str:
         way = self._place
         for outer, inner in zip(self._open, [*self._open[1:], value], strict=False):
-            kind: ValueKind = self._catalog.kinds[type(outer)]
+            kind = self._catalog.kinds[type(outer)]
             way = type_name(kind.cls) if kind.is_root else way
             way += kind.locate(outer, inner)
         return way
 
 
-class ValueReader:
+class PieceReader:
     """Decodes one value from its pieces.
 
     Attributes:
@@ -203,7 +239,7 @@ class ValueReader:
             recipe, started = self._start(code)
             self._parts.append(recipe.finish(started, token[1:]))
         elif code == _OPEN:
-            if len(self._parts) > _SORTED_AT_ONCE:
+            if len(self._parts) > _FILLED_AT_ONCE:
                 self._fill_innermost()
             self._open.append((*self._start(token[1]), self._parts))
             self._parts = []
