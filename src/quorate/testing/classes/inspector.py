@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.classes.calls import Execution
+from quorate.classes.calls import Invocation
 from quorate.classes.host import ClassHost, Incident
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
@@ -112,7 +112,7 @@ class Inspector:
         yield self._observed
 
     @contextlib.contextmanager
-    def _around(self, _instance: Replicated, execution: Execution) -> Iterator[None]:
+    def _around(self, _instance: Replicated, execution: Invocation) -> Iterator[None]:
         observed = self._observed
         observed.texts.append("timer " * (execution.kind == "timer") + shorten(str(execution)))
         try:
