@@ -1,8 +1,10 @@
 """Run `pytest` in this folder. The simulation crashes nodes, cuts links and loses disks."""
 
 import asyncio
+import contextlib
 
-from scheduler import MAX_ATTEMPTS, Scheduler, Status
+import pytest
+from scheduler import LEASE_S, MAX_ATTEMPTS, LeaseLostError, Scheduler, Status
 from worker import work
 
 
@@ -25,6 +27,14 @@ async def worker(node):
     await work(node, run)
 
 
+async def frozen_worker(node):
+    """A worker that stops for longer than its lease, as in a swapping process, and then reports."""
+    if lease := await node.call(Scheduler.claim):
+        await asyncio.sleep(LEASE_S + node.random.uniform(0, 2))
+        with contextlib.suppress(LeaseLostError):
+            await node.call(Scheduler.finish, lease, f"attempt {lease.attempt}")
+
+
 def jobs_are_right(scheduler):
     ready = [name for name, job in scheduler.jobs.items() if job.status is Status.READY]
     assert sorted(scheduler.ready) == sorted(ready), "the queue holds each ready job once"
@@ -41,7 +51,18 @@ def all_jobs_have_ended(scheduler):
 def test_every_job_ends(simulation):
     simulation.run(
         Scheduler,
-        clients=[producer, producer] + [worker] * 6,
+        clients=[producer] * 2 + [worker] * 4 + [frozen_worker] * 4,
         invariant=jobs_are_right,
         final=all_jobs_have_ended,
     )
+
+
+def test_expired_lease_goes_to_another_worker():
+    scheduler = Scheduler()  # without any node
+    scheduler.submit("report", "a task")
+    scheduler.context.advance(0)
+    first = scheduler.claim()
+    scheduler.context.advance(LEASE_S + 2)  # the lease and the longest backoff
+    assert scheduler.claim().attempt == 2
+    with pytest.raises(LeaseLostError):
+        scheduler.finish(first, "too late")
