@@ -12,6 +12,7 @@ nodes one by one.
 """
 
 import sys
+from collections.abc import Callable
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
@@ -23,7 +24,11 @@ from quorate import EmbeddedNode, NotExecutedError, OutcomeUnknownError
 
 FOUNDERS = (1, 2, 3)
 PEER_PORT, ADMIN_PORT, HTTP_PORT = 7520, 7620, 7680
-METHODS = {"/open": Bank.open, "/transfer": Bank.transfer, "/balance": Bank.balance}
+METHODS: dict[str, Callable[..., object]] = {
+    "/open": Bank.open,
+    "/transfer": Bank.transfer,
+    "/balance": Bank.balance,
+}
 TIMEOUT_S = 5
 
 

@@ -59,8 +59,9 @@ def test_every_job_ends(simulation):
 
 def test_expired_lease_goes_to_another_worker():
     scheduler = Scheduler()  # without any node
-    scheduler.submit("report", "a task")
-    scheduler.context.advance(0)
+    scheduler.submit("report", "a task", delay_s=60)
+    assert scheduler.claim() is None
+    scheduler.context.advance(60)
     first = scheduler.claim()
     scheduler.context.advance(LEASE_S + 2)  # the lease and the longest backoff
     assert scheduler.claim().attempt == 2
