@@ -72,16 +72,19 @@ class CountedCluster:
             if isinstance(reply := self._ask(self._server, *command), hiredis.ReplyError):
                 raise LoadError(f"{command[0]}: {reply}")
         self._generate(filling(load), f"--operations={load.keys}")
-        self._restart_timers()
-        counted = dict(zip(("leader", "follower"), self._pids, strict=False))
+        leader, follower = self._pids[:2]
+        counted = {"leader": leader, "follower": follower}
 
-        def order(order: Order) -> None:
+        def begin() -> None:
+            self._restart_timers()
             for pid in counted.values():
-                self._scheduler.give_turn(pid, order)
+                self._scheduler.give_turn(pid, Order.BEGIN_COUNT)
 
         options = (f"--operations={operations}", f"--warm-up={WARM_UP_S}")
-        self._generate(load, *options, on_measurement=lambda: order(Order.BEGIN_COUNT))
-        order(Order.END_COUNT)
+        self._generate(load, *options, on_measurement=begin)
+        self._scheduler.give_turn(leader, Order.END_COUNT)
+        self._restart_timers()  # a follower postpones its last entries until the next heartbeat
+        self._scheduler.give_turn(follower, Order.END_COUNT)
         return [
             next(self._directory.glob(f"{pid}.*")).replace(
                 self._directory.parent / f"{name}.{role}"

@@ -336,6 +336,8 @@ static void measure(void) {
         apply_load(options.warm_up_s, SIZE_MAX);
     puts("{");
     fflush(stdout);
+    // In lock step this ends the turn, so that a count can begin while no request is under way.
+    epoll_wait(poller, &(struct epoll_event){0}, 1, 1);
     double cpu_before_s = read_clock_s(CLOCK_PROCESS_CPUTIME_ID);
     double began_s = read_clock_s(CLOCK_MONOTONIC);
     size_t operations = apply_load(options.seconds, options.operations);
