@@ -3,11 +3,11 @@
 import asyncio
 import math
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+from typing import Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import UnavailableError
-from quorate.embedded.class_calls import ClassCalls, PreparedCall
+from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
 from quorate.embedded.services import VersionQuery
@@ -95,19 +95,19 @@ class AsyncNodeHandle(Generic[ClassT_co]):
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
-        prepared = self._calls.prepare(method, args, kwargs)
-        result: ResultT = await self._run(prepared, self._deadline())
+        call, name, since = self._calls.prepare(method, args, kwargs)
+        deadline = self._deadline()
+        if since > self._calls.version:
+            await self._require_version(name, since, deadline)
+        await self._link.run(call, name, deadline=deadline)
+        result: ResultT = self._calls.result_of(call)
         return result
 
-    async def _run(self, prepared: PreparedCall, deadline: float | None) -> Any:  # noqa: ANN401
-        call, name, since = prepared
-        if since > self._calls.version:
-            # A node that does not know the method must never find it in the log.
-            asked = LocalCall(query=VersionQuery())
-            await self._link.run(asked, name, deadline=deadline)
-            self._calls.check_version(prepared, asked.result)
-        await self._link.run(call, name, deadline=deadline)
-        return self._calls.result_of(call)
+    async def _require_version(self, name: str, since: int, deadline: float | None) -> None:
+        """Keeps a call out of the log while nodes may run that do not know its method."""
+        asked = LocalCall(query=VersionQuery())
+        await self._link.run(asked, name, deadline=deadline)
+        self._calls.check_version(name, since=since, version=asked.result)
 
     def _deadline(self) -> float | None:
         if self._timeout_s is None:
@@ -132,18 +132,20 @@ class AsyncNodeHandle(Generic[ClassT_co]):
             NodeStoppedError: the node does not run.
         """
         link, deadline = self._link, self._deadline()
-        prepared = self._calls.prepare(query, args, kwargs)
-        self._calls.check_query(prepared)
+        first, name, _ = self._calls.prepare(query, args, kwargs)
+        if first.command is not None:
+            raise TypeError(f"wait_until needs a query, and {name} is a command")
         link.watch_changes()
         while True:
             seen = link.changes
-            again = prepared._replace(call=LocalCall(query=prepared.call.query))
-            result: ResultT = await self._run(again, deadline)
+            call = LocalCall(query=first.query)
+            await link.run(call, name, deadline=deadline)
+            result: ResultT = self._calls.result_of(call)
             if result:
                 return result
             while link.changes == seen:
                 if not await self._next_event(deadline):
-                    raise UnavailableError(f"{prepared.name} did not become true in time")
+                    raise UnavailableError(f"{name} did not become true in time")
 
     async def wait_for_leader(self) -> int:
         """Waits until this node knows a leader, and returns its id.

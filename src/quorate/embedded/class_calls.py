@@ -1,27 +1,13 @@
 """Turns a call of a method into a call of the node, and the reply into its result."""
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
 from quorate.classes.calls import CommandCall
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost
 from quorate.client.core.errors import CommandError
 from quorate.node.local.call import LocalCall
-
-
-class PreparedCall(NamedTuple):
-    """A checked and encoded call.
-
-    Attributes:
-        call: what the node gets.
-        name: what errors call it, such as `Bank.transfer`.
-        since: the version of the class that it needs.
-    """
-
-    call: LocalCall
-    name: str
-    since: int
 
 
 class ClassCalls:
@@ -42,8 +28,11 @@ class ClassCalls:
 
     def prepare(
         self, method: Callable[..., object], args: tuple[object, ...], kwargs: dict[str, object]
-    ) -> PreparedCall:
+    ) -> tuple[LocalCall, str, int]:
         """Checks and encodes a call.
+
+        Returns:
+            The call, its name in errors, such as `Bank.transfer`, and the version that it needs.
 
         Raises:
             TypeError: it is no command or query of the class, or the arguments do not fit.
@@ -52,26 +41,21 @@ class ClassCalls:
         encoded = self._host.prepare(method, args, kwargs)
         name = f"{self._host.definition.name}.{encoded.name}"
         if not isinstance(encoded, CommandCall):
-            return PreparedCall(LocalCall(query=encoded), name, encoded.since)
+            return LocalCall(query=encoded), name, encoded.since
         if len(encoded.data) > self._max_command_bytes:
             raise CommandError(
                 f"{name} was not executed: its arguments take {len(encoded.data):,} bytes, and the "
                 f"limit is {self._max_command_bytes:,}. Pass the data in several calls, or raise "
                 "`max_value_bytes` in the node's settings"
             )
-        return PreparedCall(LocalCall(command=encoded.data), name, encoded.since)
+        return LocalCall(command=encoded.data), name, encoded.since
 
-    def check_query(self, prepared: PreparedCall) -> None:
-        """Raises `TypeError` unless the call is a query."""
-        if prepared.call.command is not None:
-            raise TypeError(f"wait_until needs a query, and {prepared.name} is a command")
-
-    def check_version(self, prepared: PreparedCall, version: int) -> None:
-        """Raises `VersionNotInForceError` if the call needs a later version than this one."""
+    def check_version(self, name: str, *, since: int, version: int) -> None:
+        """Raises `VersionNotInForceError` if a call needs a later version than that in force."""
         self.version = version
-        if prepared.since > version:
+        if since > version:
             raise VersionNotInForceError(
-                f"{prepared.name} was not executed: it needs version {prepared.since} of the "
+                f"{name} was not executed: it needs version {since} of the "
                 f"class, and version {version} is in force until every member runs a later one"
             )
 

@@ -66,13 +66,13 @@ class NodeHandle(Generic[ClassT_co]):
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
-        call, name, since = prepared = self._calls.prepare(method, args, kwargs)
+        call, name, since = self._calls.prepare(method, args, kwargs)
         deadline = None if self._timeout_s is None else monotonic_us() / 1e6 + self._timeout_s
         if since > self._calls.version:
             # A node that does not know the method must never find it in the log.
             asked = LocalCall(query=VersionQuery())
             self._run(asked, name, deadline)
-            self._calls.check_version(prepared, asked.result)
+            self._calls.check_version(name, since=since, version=asked.result)
         self._run(call, name, deadline)
         result: ResultT = self._calls.result_of(call)
         return result
@@ -82,13 +82,14 @@ class NodeHandle(Generic[ClassT_co]):
         self._thread.check_caller()
         ended = threading.Lock()  # several times as quick as a future
         ended.acquire()
-        call.waiter = ended.release
-        left_s = -1 if deadline is None else max(0, deadline - monotonic_us() / 1e6)
+        call.waiter = partial(self._thread.release, ended)
         try:
             if not self._thread.post(partial(self._link.add, call)):
                 call.ending = CallEnding.NOT_EXECUTED
                 ended.release()
-            has_ended = ended.acquire(timeout=min(left_s, threading.TIMEOUT_MAX))
+            has_ended = (
+                ended.acquire() if deadline is None else ended.acquire(timeout=_left_s(deadline))
+            )
         except BaseException as interruption:
             self._withdraw(call)
             interruption.add_note(f"{name} {describe_outcome(call)}")
@@ -180,6 +181,10 @@ class NodeHandle(Generic[ClassT_co]):
         listener = EventListener(_in_a_thread(callback), backlog=1)
         self._thread.post_or_call(partial(self._link.listen_to_changes, listener))
         return listener.remove
+
+
+def _left_s(deadline: float) -> float:
+    return min(max(0, deadline - monotonic_us() / 1e6), threading.TIMEOUT_MAX)
 
 
 def _in_a_thread(callback: Callable[..., object]) -> Callable[..., Awaitable[None]]:

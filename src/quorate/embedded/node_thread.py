@@ -1,4 +1,11 @@
-"""The thread and event loop of an `EmbeddedNode`, and the way of other threads into it."""
+"""The thread and event loop of an `EmbeddedNode`, and the way of other threads into it.
+
+Threads that get their results together make their next calls one after the other, since only one
+runs at a time. If the node began with the first call, the threads would split into many groups, and
+each would cost a round of messages and syncs. So the last of them wakes the loop, or a timer does
+when calls stop arriving. With 50 threads, that makes batches almost twice as large.
+`server.batcher` does this for clients on the network.
+"""
 
 import asyncio
 import concurrent.futures
@@ -6,14 +13,20 @@ import contextlib
 import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import uvloop
 
 from quorate.embedded.link import NodeLink
+from quorate.server.batcher import FEW_CLIENTS
 
 ResultT = TypeVar("ResultT")
 Work = Callable[[], Coroutine[Any, Any, None]]
+
+GATHER_PERIOD_S: Final = 0.001
+"""Calls wait for those of other threads until none has arrived for this time."""
+MAX_GATHER_PERIODS: Final = 5
+"""No call waits for more periods than this."""
 
 
 class NodeThread:
@@ -24,6 +37,8 @@ class NodeThread:
         self._lock = threading.RLock()  # a signal handler may interrupt the thread that holds it
         self._loop: asyncio.AbstractEventLoop | None = None  # None while no jobs are accepted
         self._jobs: list[Callable[[], object]] = []
+        self._released = 0  # callers, since jobs were last run
+        self._gathering: asyncio.TimerHandle | None = None
         self._thread: threading.Thread | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._requests_to_stop: asyncio.Queue[Work] = asyncio.Queue()
@@ -62,10 +77,27 @@ class NodeThread:
         with self._lock:
             if self._loop is None:
                 return False
-            if not self._jobs:  # one wake-up serves all jobs that arrive until the loop runs
+            earlier = len(self._jobs)
+            if earlier == 0 if self._gathering is None else earlier + 1 >= self._released:
                 self._loop.call_soon_threadsafe(self._run_jobs)
             self._jobs.append(job)
             return True
+
+    def release(self, caller: "threading.Lock") -> None:
+        """Wakes a thread that waits for its result, and expects its next call; for the loop."""
+        self._released += 1
+        if self._gathering is None and self._released > FEW_CLIENTS:
+            self._gather(MAX_GATHER_PERIODS, 0)
+        caller.release()
+
+    def _gather(self, periods: int, jobs_before: int) -> None:
+        jobs = len(self._jobs)
+        # The first period does not count, since the node's turn may have used it up.
+        if periods == 0 or (jobs == jobs_before and periods < MAX_GATHER_PERIODS - 1):
+            self._run_jobs()
+        else:
+            loop = asyncio.get_running_loop()
+            self._gathering = loop.call_later(GATHER_PERIOD_S, self._gather, periods - 1, jobs)
 
     def post_or_call(self, job: Callable[[], object]) -> None:
         """Has the loop call `job`, or calls it at once if the thread does not run."""
@@ -106,6 +138,9 @@ class NodeThread:
     def _run_jobs(self) -> None:
         with self._lock:
             jobs, self._jobs = self._jobs, []
+            if self._gathering is not None:
+                self._gathering.cancel()
+            self._released, self._gathering = 0, None
         for job in jobs:
             job()
 
