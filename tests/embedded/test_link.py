@@ -4,13 +4,13 @@ import asyncio
 import logging
 
 import pytest
+from tests.node.cluster import SECOND
+from tests.node.test_local_calls import result, started
 
 from quorate import OutcomeUnknownError
 from quorate.embedded.link import NodeLink
 from quorate.embedded.waiting import CHECK_PERIOD_S
 from quorate.node.local.call import LocalCall
-from tests.node.cluster import SECOND
-from tests.node.test_local_calls import result, started
 
 
 def linked(server):

@@ -1,0 +1,135 @@
+"""Measures the commands per second and the latency of a replicated class, beside PySyncObj.
+
+    python -m benchmarks.embedding [--callers 1 50] [--rounds 5] [--seconds 1] [--on-follower]
+
+Each system runs in three processes, and the callers are threads or asyncio tasks in the process of
+the leader. A caller stores 100 bytes under one of 1,000 keys, waits for the result, and repeats.
+
+Quorate has its default settings, and syncs each command on a majority of the disks. PySyncObj has
+the fastest settings that we found (`harness/embedding/pysyncobj_member.py`), and a journal that it
+never syncs. It polls while it is idle, so the two systems never run at the same time.
+
+The processor time is that of all three processes for one command.
+The ratio is the geometric mean over the rounds, with its 95 % interval. Above 1, Quorate is ahead.
+"""
+
+import argparse
+import contextlib
+import itertools
+import json
+import shutil
+import statistics
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks.harness.ratios import format_ratio
+
+from quorate.runtime.net.local_ports import free_ports
+
+PEERS_PYTHON = Path("build/peers-venv/bin/python")
+SYSTEMS = {
+    "Quorate": (sys.executable, "quorate_member"),
+    "PySyncObj": (str(PEERS_PYTHON), "pysyncobj_member"),
+}
+STYLES = ("blocking", "asyncio")
+DIRECTORY = Path("build/run/embedding")
+WARM_UP_S = 0.3
+HEADER = """\
+| calls | callers | Quorate | PySyncObj | ratio | median | 99th percentile | processor time |
+|---|---|---|---|---|---|---|---|"""
+
+Member = subprocess.Popen[str]
+Figures = dict[str, float]
+
+
+def ask(member: Member, *request: object) -> Figures:
+    """Sends a request to `benchmarks.harness.embedding.member`, and returns its answer."""
+    assert member.stdin is not None
+    assert member.stdout is not None
+    print(json.dumps(request), file=member.stdin, flush=True)
+    answer: Figures = json.loads(member.stdout.readline())
+    return answer
+
+
+@contextlib.contextmanager
+def started(system: str, style: str, callers: int) -> Iterator[list[Member]]:
+    python, module = SYSTEMS[system]
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    DIRECTORY.mkdir(parents=True)
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    command = [python, "-m", f"benchmarks.harness.embedding.{module}", style, str(callers)]
+    with contextlib.ExitStack() as stack:
+        members = []
+        for node in "123":
+            member = subprocess.Popen(
+                [*command, str(DIRECTORY), node, *addresses],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            members.append(stack.enter_context(member))
+            stack.callback(member.kill)
+        yield members
+
+
+def processor_s(members: list[Member]) -> float:
+    return sum(ask(member, "state")["processor_s"] for member in members)
+
+
+def take_turn(system: str, style: str, callers: int, arguments: argparse.Namespace) -> Figures:
+    """Starts a cluster, and measures it."""
+    with started(system, style, callers) as members:
+        processor_s(members)  # waits until all know a leader
+        caller = next(
+            member
+            for member in itertools.cycle(members)
+            if ask(member, "state")["leads"] != arguments.on_follower
+        )
+        ask(caller, "load", callers, WARM_UP_S)
+        before_s = processor_s(members)
+        turn = ask(caller, "load", callers, arguments.seconds)
+        turn["processor_us"] = (processor_s(members) - before_s) / turn["count"] * 1e6
+        return turn
+
+
+def format_row(style: str, callers: int, pair: list[list[Figures]]) -> str:
+    def medians(figure: str) -> list[float]:
+        return [statistics.median(turn[figure] for turn in turns) for turns in pair]
+
+    cells = (
+        style,
+        str(callers),
+        *(f"{rate:,.0f}/s" for rate in medians("rate")),
+        format_ratio(*([turn["rate"] for turn in turns] for turns in pair)),
+        " and ".join(f"{ms:.1f} ms" for ms in medians("median_ms")),
+        " and ".join(f"{ms:.1f} ms" for ms in medians("p99_ms")),
+        " and ".join(f"{us:,.0f} µs" for us in medians("processor_us")),
+    )
+    return f"| {' | '.join(cells)} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--callers", type=int, nargs="+", default=[1, 50])
+    parser.add_argument("--styles", nargs="+", choices=STYLES, default=STYLES)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=1, help="duration of each turn")
+    parser.add_argument("--on-follower", action="store_true", help="call on a follower")
+    arguments = parser.parse_args()
+    if arguments.rounds < 2:
+        parser.error("an interval needs at least two --rounds")
+    if not PEERS_PYTHON.exists():
+        sys.exit("PySyncObj is not installed: `make build/peers-venv/.installed` installs it")
+    print(f"{arguments.rounds} rounds with turns of {arguments.seconds:g} s\n\n{HEADER}")
+    for style, callers in itertools.product(arguments.styles, arguments.callers):
+        turns: dict[str, list[Figures]] = {system: [] for system in SYSTEMS}
+        for number in range(arguments.rounds):
+            for system in list(SYSTEMS)[:: -1 if number % 2 else 1]:
+                turns[system].append(take_turn(system, style, callers, arguments))
+        print(format_row(style, callers, list(turns.values())), flush=True)
+
+
+if __name__ == "__main__":
+    main()
