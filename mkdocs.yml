@@ -51,6 +51,7 @@ nav:
       - Testing your program: develop/testing.md
       - Embedding:
           - Your own class: develop/embedding/index.md
+          - Nodes and calls: develop/embedding/nodes.md
           - Operating: develop/embedding/operating.md
           - Raft alone: develop/embedding/raft.md
       - Programs:

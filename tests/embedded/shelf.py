@@ -1,5 +1,6 @@
 """A class and settings for the tests of embedded nodes."""
 
+# ruff: noqa: RUF012 - each instance gets a copy of a default
 from quorate import Replicated, command, query
 from quorate.node.settings import NodeSettings
 from quorate.raft import Settings

@@ -1,5 +1,6 @@
 """A Quorate node for `benchmarks.embedding`."""
 
+# ruff: noqa: RUF012 - each instance gets a copy of a default
 from functools import partial
 
 import uvloop
