@@ -18,6 +18,7 @@ from tests.classes.driver import OneNode
 
 from quorate import Replicated, command, query, since
 
+ROOT = Path(__file__).parents[2]
 UserId = NewType("UserId", str)
 
 
@@ -234,6 +235,10 @@ def test_override_needs_its_mark():
 def test_mypy_sees_arguments_and_results():
     pytest.importorskip("mypy")
     arguments = [sys.executable, "-m", "mypy", "tests/classes/typed_example.py"]
-    root = Path(__file__).parents[2]
-    checked = subprocess.run(arguments, cwd=root, capture_output=True, text=True, check=False)
+    checked = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout
+
+
+def test_example_of_the_manual_runs():
+    page = (ROOT / "docs/develop/embedding/classes.md").read_text()
+    exec(page.partition("```python\n")[2].partition("```")[0], {"__name__": __name__})

@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 import pytest
 
 from quorate.replica import SECTION_BYTES, SimpleMachine
+from quorate.replica.plain_values import BATCH_VALUES
+from quorate.replica.state_machine import SnapshotRefusedError
 
 
 class Notes(SimpleMachine):
@@ -85,18 +87,21 @@ def test_initial_state_is_checked_once_it_is_complete():
         Converted(set)
 
 
-def test_value_outside_the_sample_is_refused_instead_of_a_snapshot():
-    holder = Holder([Job(), *range(1000)])
+@pytest.mark.parametrize(("value", "text"), [(Job(), "type Job"), (2**64, "cannot be encoded")])
+def test_value_outside_the_sample_refuses_the_snapshot(value, text):
+    holder = Holder([value, *range(3 * BATCH_VALUES)])
     holder.apply(b"")
-    with pytest.raises(TypeError, match="type Job"):
-        holder.snapshot()
+    sections = holder.snapshot()
+    assert next(sections) == b"", "a large state is checked in steps"
+    with pytest.raises(SnapshotRefusedError, match=text):
+        list(sections)
 
 
 def test_tuples_and_shared_lists_go_on_working_and_are_logged_once(caplog):
     holder = Holder([(1, 2), {(3, 4): datetime.fromtimestamp(0, UTC)}])
     for _ in range(3):
         holder.apply(b"")
-    holder.snapshot()
+    list(holder.snapshot())
     assert caplog.messages == [
         "in a snapshot of Holder.state, a tuple becomes a list",
         "in a snapshot of Holder.state, a list or dict that is in two places becomes two copies",

@@ -4,7 +4,7 @@ import copy
 import dataclasses
 import inspect
 import typing
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
@@ -195,7 +195,7 @@ class ClassDefinition:
 
         A method of a base class stands for the method that overrides it.
         """
-        if isinstance(function, Hashable) and function in self._by_function:
+        if callable(function) and function in self._by_function:
             return self._by_function[function]
         name = getattr(function, "__name__", "")
         if name in self.methods and inspect.ismethod(function):

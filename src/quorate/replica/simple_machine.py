@@ -3,25 +3,16 @@
 import functools
 import hashlib
 import inspect
-import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from quorate.replica.plain_values import survey
-from quorate.replica.state_machine import SECTION_BYTES
+from quorate.replica.plain_values import PlainValueCheck
+from quorate.replica.state_machine import SECTION_BYTES, SnapshotRefusedError
 
-FIRST_CHECKED_VALUES = 200_000
-"""A machine checks its state after every command until it has looked at this many values."""
-CHECKED_VALUES_PER_COMMAND = 4
-"""From then on it looks at this many values per command, on average."""
-
-_VALUES_PER_CHECK = 64  # what a check costs, apart from its values
 _LENGTH_BYTES = 8
-
-_log = logging.getLogger("quorate")
 
 QueryT = TypeVar("QueryT")
 ResultT = TypeVar("ResultT")
@@ -34,18 +25,16 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     encoded as a whole for each snapshot, so keep it small: a few megabytes. For more, implement
     `StateMachine` yourself. `quorate.Replicated` allows many more types.
 
-    Another type raises a `TypeError` that names it, and stops the node: at the start, soon after
-    the command that has stored it, or at the latest instead of a snapshot. A tuple, which comes
-    back as a list, is only logged. A class that overrides `snapshot` or `restore` is not checked.
+    The state is checked after `__init__` and after the first commands of each process: another type
+    raises a `TypeError` that names it, and stops the node. If such a value is stored later, the
+    node goes on without snapshots, and reports the type. A tuple, which comes back as a list, is
+    only logged. A class that overrides `snapshot` or `restore` is not checked.
 
     Attributes:
         state: set it in `__init__`, and change it only in `apply`.
     """
 
     state: Any
-
-    __credit = FIRST_CHECKED_VALUES
-    __logged = frozenset[str]()
 
     def __init_subclass__(cls, **options: object) -> None:
         super().__init_subclass__(**options)
@@ -64,20 +53,17 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
         def checked(self: "SimpleMachine[Any, Any]", /, *args: object, **kwargs: object) -> object:
             result = method(self, *args, **kwargs)
             if type(self) is cls:  # else the method of a subclass has called this one, and goes on
-                self.__credit += CHECKED_VALUES_PER_COMMAND
-                if self.__credit > 0:
-                    self.__credit -= _VALUES_PER_CHECK + self.__check(is_sample=True)
+                self.__check.check_sample(getattr(self, "state", None))
             return result
 
         return checked
 
-    def __check(self, *, is_sample: bool) -> int:
-        """Refuses or logs what a snapshot would change; returns how many values it has seen."""
-        found = survey(getattr(self, "state", None), is_sample=is_sample)
-        for change in sorted(found.tolerated - self.__logged):
-            _log.warning("in a snapshot of %s.state, %s", type(self).__name__, change)
-            self.__logged |= {change}
-        return found.values
+    @property
+    def __check(self) -> PlainValueCheck:
+        if "_plain_values" not in self.__dict__:  # a subclass need not call `super().__init__`
+            self.__dict__["_plain_values"] = PlainValueCheck(type(self).__name__)
+        check: PlainValueCheck = self.__dict__["_plain_values"]
+        return check
 
     @abstractmethod
     def apply(self, command: bytes) -> bytes:
@@ -89,11 +75,21 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
 
     def snapshot(self) -> Iterator[bytes]:
         """See `StateMachine`."""
-        encoded = msgspec.msgpack.encode(self.state)
+        try:
+            return self.__sections(msgspec.msgpack.encode(self.state))
+        except (TypeError, OverflowError, UnicodeError, RecursionError) as error:
+            return _refuse_snapshot(f"{type(self).__name__}.state cannot be encoded: {error}")
+
+    def __sections(self, encoded: bytes) -> Iterator[bytes]:
         if self.__is_checked():
-            self.__check(is_sample=False)
+            try:  # no value takes less than a byte
+                for _ in self.__check.check_all(self.state, max_values=len(encoded)):
+                    yield b""
+            except TypeError as error:
+                raise SnapshotRefusedError(str(error)) from None
         data = len(encoded).to_bytes(_LENGTH_BYTES) + encoded
-        return iter([data[at : at + SECTION_BYTES] for at in range(0, len(data), SECTION_BYTES)])
+        for at in range(0, len(data), SECTION_BYTES):
+            yield data[at : at + SECTION_BYTES]
 
     def restore(self, section: bytes) -> None:
         """See `StateMachine`."""
@@ -110,3 +106,9 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     def digest(self) -> bytes:
         """See `StateMachine`."""
         return hashlib.sha256(msgspec.msgpack.encode(self.state)).digest()
+
+
+def _refuse_snapshot(reason: str) -> Iterator[bytes]:
+    """Raises when a section is fetched, which is where a node expects the refusal."""
+    yield b""
+    raise SnapshotRefusedError(reason)

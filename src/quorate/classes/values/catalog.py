@@ -93,11 +93,12 @@ class TypeCatalog:
                 kind = self._add_class(cls)
             else:
                 kind = self.kinds.get(cls)
+            is_declarable = kind is None and (issubclass(cls, Enum) or defaults_of(cls) is not None)
         except TypeError as error:
             raise UnstorableError(f"of type {type_name(cls)}, and {error}") from None
         if kind is not None:
             return kind
-        if issubclass(cls, Enum) or defaults_of(cls) is not None:
+        if is_declarable:
             raise UnstorableError(f"of type {type_name(cls)}, which no annotation names")
         raise UnstorableError(f"of type {type_name(cls)}: {_ADVICE}")
 

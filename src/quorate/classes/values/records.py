@@ -169,9 +169,11 @@ class _NamedTupleKind(RecordKind):
 def defaults_of(cls: type[Any]) -> dict[str, Default] | None:
     """Returns the default of each field of a class, or None if the class is no record."""
     if issubclass(cls, msgspec.Struct):
-        return {
-            each.name: _default(each, msgspec.NODEFAULT) for each in msgspec.structs.fields(cls)
-        }
+        try:
+            fields = msgspec.structs.fields(cls)
+        except NameError as error:
+            raise TypeError(f"an annotation of {type_name(cls)} is wrong: {error}") from None
+        return {each.name: _default(each, msgspec.NODEFAULT) for each in fields}
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
         given = cls._field_defaults  # type: ignore[attr-defined]
         return {name: constant(given[name]) if name in given else None for name in cls._fields}
@@ -204,7 +206,7 @@ def _is_plain_object(cls: type[Any]) -> bool:
     """Whether instances have no contents but fields and `__dict__`; a subclass of list has."""
     slots = inspect.getmembers_static(cls, inspect.ismemberdescriptor)
     has_only_fields = all(name in cls.__dataclass_fields__ for name, _ in slots)
-    return has_only_fields and cls.__new__ is object.__new__
+    return has_only_fields and not any("__new__" in vars(base) for base in cls.__mro__[:-1])
 
 
 def _default(field: Any, missing: object) -> Default:
