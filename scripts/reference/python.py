@@ -1,4 +1,4 @@
-"""The tables of methods on the page of the Python API: Clerk, handles and temporary clusters."""
+"""The tables of methods on the page of the Python API: Clerk, handles, contexts, test clusters."""
 
 import inspect
 import re
@@ -8,7 +8,7 @@ from types import MethodType
 
 from scripts.reference import REFERENCE
 
-from quorate import Clerk
+from quorate import Clerk, ClusterRandom, CommandContext
 from quorate.testing import TemporaryCluster, TemporaryNode
 
 PAGE = REFERENCE / "python.md"
@@ -49,7 +49,8 @@ def pages() -> dict[Path, str]:
     with Clerk("127.0.0.1:7001") as clerk:  # it would connect only at its first call
         instances = [clerk, *(getattr(clerk, kind)("key") for kind in HANDLES)]
         tables = {type(instance).__name__: rows(instance) for instance in instances}
-    tables |= {cls.__name__: rows_of_class(cls) for cls in (TemporaryCluster, TemporaryNode)}
+    classes = (CommandContext, ClusterRandom, TemporaryCluster, TemporaryNode)
+    tables |= {cls.__name__: rows_of_class(cls) for cls in classes}
     text = TABLE.sub(lambda found: found[1] + tables.pop(found[2]), PAGE.read_text("utf-8"))
     assert not tables, f"{PAGE} has no table for {list(tables)}"
     return {PAGE: text}
