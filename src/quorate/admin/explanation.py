@@ -264,10 +264,8 @@ def _describe_abstentions(
 
 
 def _describe_silent_voter(member: MemberStatus) -> str:
-    return (
-        f"voter {member.id} at {member.client_address} cannot be reached: start it, or check the "
-        "network"
-    )
+    address = member.client_address or member.peer_address
+    return f"voter {member.id} at {address} cannot be reached: start it, or check the network"
 
 
 def _reachable_from(status: NodeStatus, voters: Collection[int]) -> set[int]:

@@ -89,6 +89,12 @@ async def _begin(leader: NodeStatus, servers: Sequence[str], access: Access) -> 
             f"the leader, node {leader.id}, has a release that cannot compare: upgrade all nodes",
             ExitStatus.NOT_EXECUTED,
         )
+    if leader.is_embedded and leader.machine is None:
+        raise CommandFailure(
+            "the nodes of a `ReplicatedMachine` cannot be compared; those of a `Replicated` class "
+            "can",
+            ExitStatus.NOT_EXECUTED,
+        )
     direct = [(server, None) for server in (*servers, leader.client_address) if server]
     for server, member in (*direct, *((server, leader.id) for server in servers)):
         command = command_to_member(member, b"QUORATE.COMPARE")
