@@ -51,11 +51,8 @@ nav:
       - Testing your program: develop/testing.md
       - Embedding:
           - Your own class: develop/embedding/index.md
-<<<<<<< Updated upstream
-          - Nodes and calls: develop/embedding/nodes.md
-=======
           - Classes: develop/embedding/classes.md
->>>>>>> Stashed changes
+          - Nodes and calls: develop/embedding/nodes.md
           - Operating: develop/embedding/operating.md
           - Raft alone: develop/embedding/raft.md
       - Programs:
