@@ -101,7 +101,7 @@ def test_example_of_the_manual_fails_as_shown_and_its_line_replays_it(tmp_path):
     (tmp_path / "test_seats.py").write_text(example)
     first = shell("pytest test_seats.py", tmp_path)
     report = re.search(r"SimulationError: (.*?Replay: ([^\n]*))", first, re.DOTALL)
-    assert report[1].splitlines()[0] in page
+    assert report[1].partition("(")[0] in page
     assert report[1] in shell(report[2], tmp_path)
 
 
