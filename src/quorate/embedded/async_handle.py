@@ -137,13 +137,13 @@ class AsyncNodeHandle(Generic[ClassT_co]):
             raise TypeError(f"wait_until needs a query, and {name} is a command")
         link.watch_changes()
         while True:
-            seen = link.changes
+            seen = link.changes, link.leader  # a node that was removed sees no more changes
             call = LocalCall(query=first.query)
             await link.run(call, name, deadline=deadline)
             result: ResultT = self._calls.result_of(call)
             if result:
                 return result
-            while link.changes == seen:
+            while (link.changes, link.leader) == seen:
                 if not await self._next_event(deadline):
                     raise UnavailableError(f"{name} did not become true in time")
 

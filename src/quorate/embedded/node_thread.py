@@ -11,6 +11,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -30,13 +31,15 @@ MAX_GATHER_PERIODS: Final = 5
 
 
 class NodeThread:
-    """Runs jobs of other threads on an event loop, in order. Every accepted job is run."""
+    """Runs jobs of other threads on an event loop, in order. Every accepted job is run.
+
+    It takes no lock, because a signal handler that uses the node may interrupt the lock's holder.
+    """
 
     def __init__(self, link: NodeLink) -> None:
         self._link = link
-        self._lock = threading.RLock()  # a signal handler may interrupt the thread that holds it
         self._loop: asyncio.AbstractEventLoop | None = None  # None while no jobs are accepted
-        self._jobs: list[Callable[[], object]] = []
+        self._jobs: deque[Callable[[], object]] = deque()
         self._released = 0  # callers, since jobs were last run
         self._gathering: asyncio.TimerHandle | None = None
         self._thread: threading.Thread | None = None
@@ -51,6 +54,7 @@ class NodeThread:
         name = f"quorate node {self._link.node_id}"
         self._thread = threading.Thread(target=self._serve, args=(loop,), name=name, daemon=True)
         self._requests_to_stop = asyncio.Queue()
+        self._released, self._gathering = 0, None  # the timer of an earlier loop never fires
         self._thread.start()
         self._loop = loop
 
@@ -64,7 +68,6 @@ class NodeThread:
 
     def disown(self) -> None:
         """Accepts no more jobs, because this is a forked process, where the thread is missing."""
-        self._lock = threading.RLock()
         self._loop = self._thread = None
 
     def check_caller(self) -> None:
@@ -74,14 +77,25 @@ class NodeThread:
 
     def post(self, job: Callable[[], object]) -> bool:
         """Has the loop call `job`; returns False if the thread does not run."""
-        with self._lock:
-            if self._loop is None:
-                return False
-            earlier = len(self._jobs)
-            if earlier == 0 if self._gathering is None else earlier + 1 >= self._released:
-                self._loop.call_soon_threadsafe(self._run_jobs)
-            self._jobs.append(job)
-            return True
+        loop = self._loop
+        if loop is None:
+            return False
+        self._jobs.append(job)
+        if self._loop is None:  # it has stopped meanwhile: one of the two threads takes the job
+            try:
+                self._jobs.remove(job)
+            except ValueError:
+                return True
+            return False
+        if not self._awaits_more:
+            with contextlib.suppress(RuntimeError):  # the loop has run the job, and is closed
+                loop.call_soon_threadsafe(self._run_jobs_if_gathered)
+        return True
+
+    def post_or_call(self, job: Callable[[], object]) -> None:
+        """Has the loop call `job`, or calls it at once if the thread does not run."""
+        if not self.post(job):
+            job()
 
     def release(self, caller: "threading.Lock") -> None:
         """Wakes a thread that waits for its result, and expects its next call; for the loop."""
@@ -99,11 +113,9 @@ class NodeThread:
             loop = asyncio.get_running_loop()
             self._gathering = loop.call_later(GATHER_PERIOD_S, self._gather, periods - 1, jobs)
 
-    def post_or_call(self, job: Callable[[], object]) -> None:
-        """Has the loop call `job`, or calls it at once if the thread does not run."""
-        with self._lock:
-            if not self.post(job):
-                job()
+    @property
+    def _awaits_more(self) -> bool:
+        return self._gathering is not None and len(self._jobs) < self._released
 
     def run(self, work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
         """Runs a coroutine on the loop, and returns its result. Ctrl-C cancels it.
@@ -135,13 +147,19 @@ class NodeThread:
         task.add_done_callback(self._tasks.discard)
         return task
 
+    def _run_jobs_if_gathered(self) -> None:
+        if not self._awaits_more:
+            self._run_jobs()
+
     def _run_jobs(self) -> None:
-        with self._lock:
-            jobs, self._jobs = self._jobs, []
-            if self._gathering is not None:
-                self._gathering.cancel()
-            self._released, self._gathering = 0, None
-        for job in jobs:
+        if self._gathering is not None:
+            self._gathering.cancel()
+        self._released, self._gathering = 0, None  # first, so that later jobs wake the loop
+        while True:
+            try:
+                job = self._jobs.popleft()
+            except IndexError:
+                return
             job()
 
     def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -157,7 +175,6 @@ class NodeThread:
         try:
             await last()
         finally:
-            with self._lock:
-                self._loop = None
+            self._loop = None
             self._run_jobs()
             await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -70,7 +70,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         fitted: limits that `quorate serve` derives from the node's memory. They replace these,
             except at earlier feature levels.
         transaction_commands: commands of one transaction; only at earlier feature levels.
-        max_value_bytes: length of a command of a `ReplicatedMachine`, and of a value at the first
+        max_value_bytes: length of a command of an embedded node, and of a value at the first
             feature level (`--max-value-bytes`).
         request: size of one request at the first feature level.
     """

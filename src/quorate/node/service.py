@@ -48,7 +48,7 @@ class Service(msgspec.Struct, frozen=True):
     """What a node replicates.
 
     Clients on the network can only use the key/value table. Requests for other state machines come
-    from this process, by `Gateway.add_request`.
+    from this process, by `Node.local`.
 
     Attributes:
         new_machine: makes an empty state machine.
