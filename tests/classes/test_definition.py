@@ -83,7 +83,7 @@ def test_fitting_argument_is_accepted(hint, value):
     ("hint", "value", "text"),
     [
         (int, "5", r"Sample\.put\(\): value must be int, not str"),
-        (int, 1.0, "must be int, not float"),
+        (str | None | int, 1.0, r"must be int \| str \| None, not float"),
         (Literal[1], True, r"must be Literal\[1\], not bool"),
         (list[int], (1,), r"must be list\[int\], not tuple"),
         (tuple[int, str], (1,), r"must be tuple\[int, str\]"),

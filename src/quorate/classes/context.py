@@ -117,7 +117,7 @@ class CommandContext:
         The timer is part of the state, so it survives restarts. Its arguments are copied now.
 
         Args:
-            delay_s: the least time until then, at least 1 ms. Timers fire in the order of their dates.
+            delay_s: the time until then, at least 1 ms. Timers fire in the order of their dates.
             method: a command of this class, such as `Bank.add_interest`.
             args: its arguments.
             kwargs: its keyword arguments.

@@ -55,7 +55,7 @@ class ExceptionOrigin(NamedTuple):
     """The part of an exception that stays on the node.
 
     Attributes:
-        wording: the text, if the interpreter or a library of it has chosen it.
+        wording: the text, if the interpreter or a library in C has chosen it.
         frames: the file, line and function of the innermost frames.
     """
 
@@ -74,13 +74,13 @@ def origin_of(error: BaseException) -> ExceptionOrigin:
         for frame, line in walk_tb(error.__traceback__)
         if not frame.f_globals.get("__name__", "").startswith("quorate.classes.")
     ]
-    wording = str(error) if _has_python_wording(error) else None
+    wording = error.args[0] if _has_python_wording(error) else None
     return ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:])
 
 
 def _has_python_wording(error: BaseException) -> bool:
     """Whether the only argument is a text that no `raise` statement has chosen."""
-    if type(error).__module__ != "builtins" or isinstance(error, KeyError):
+    if isinstance(error, KeyError):  # its argument is the key
         return False
     last: TracebackType | None = error.__traceback__
     if last is None or [type(argument) for argument in error.args] != [str]:

@@ -22,7 +22,8 @@ class Annotation:
     """Accepts the instances of some classes, whatever they contain.
 
     Attributes:
-        text: the annotation as a user would write it.
+        text: the annotation as a user would write it. Releases compare it, so options are sorted:
+            the caches of `typing` may return an equal annotation with another order.
         atoms: the types of atoms that need no further check.
     """
 
@@ -42,7 +43,7 @@ class Annotation:
 
 class LiteralAnnotation(Annotation):
     def __init__(self, values: Sequence[object]) -> None:
-        super().__init__(f"Literal[{', '.join(map(repr, values))}]")
+        super().__init__(f"Literal[{', '.join(sorted(map(repr, values)))}]")
         self._values = values
 
     def accepts(self, value: object) -> bool:
@@ -104,7 +105,8 @@ class TypedDictAnnotation(Annotation):
 
 class UnionAnnotation(Annotation):
     def __init__(self, options: Sequence[Annotation]) -> None:
-        super().__init__(" | ".join(option.text for option in options))
+        texts = sorted({option.text for option in options}, key=lambda text: (text == "None", text))
+        super().__init__(" | ".join(texts))
         self.atoms = frozenset[type]().union(*(option.atoms for option in options))
         self.options = options
 

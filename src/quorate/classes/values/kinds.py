@@ -148,7 +148,7 @@ class CollectionKind(ValueKind):
     def recipe(self, details: list[Any]) -> Recipe:
         if self._add is None:
             return Recipe(None, lambda _, parts: self.cls(parts))
-        return Recipe(partial(self.cls, (), *details), self._fill, step=1)
+        return Recipe(lambda: self.cls((), *details), self._fill, step=1)
 
     def _fill(self, value: Any, parts: list[Any]) -> Any:
         assert self._add is not None
