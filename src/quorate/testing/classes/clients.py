@@ -50,13 +50,13 @@ class ProgramClient:
         function: the user's function.
         number: its position among the clients, from 1.
         rng: its random numbers.
-        rounds_until_s: the virtual time after which a function that has returned is not run again.
         report: called with a mistake of the client.
 
     Attributes:
         function: the user's function.
         name: the name of the function, and the number.
         has_returned: whether the function has ever returned.
+        repeats: whether the function is run again when it has ended.
     """
 
     def __init__(
@@ -65,15 +65,14 @@ class ProgramClient:
         number: int,
         *,
         rng: random.Random,
-        rounds_until_s: float,
         report: Callable[[MistakeError], None],
     ) -> None:
         self.function = function
         name = getattr(getattr(function, "func", function), "__name__", "client")
         self.name = f"{name.strip('<>')} {number}"
         self.has_returned = False
+        self.repeats = True
         self._rng = rng
-        self._rounds_until_s = rounds_until_s
         self._report = report
         self._starts = 0
         self._task: asyncio.Task[None] | None = None
@@ -112,7 +111,7 @@ class ProgramClient:
             for listener in this_round.listeners:
                 listener.remove()
             await asyncio.sleep(self._rng.uniform(0, _MAX_RESTART_PAUSE_S))
-            if loop.time() >= self._rounds_until_s:
+            if not self.repeats:
                 return
 
     def _judge(self, error: BaseException) -> None:

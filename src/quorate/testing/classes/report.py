@@ -77,7 +77,8 @@ def _last_steps(world: ClassWorld, blamed: ExecutedStep | None) -> list[str]:
     if not steps:
         return []
     shown = steps[-_SHOWN_STEPS:]
-    heading = f"The last {len(shown)} of {len(steps)} steps, in the order of the log:"
+    heading = f"The last {len(shown)} of {len(steps)} steps" if len(shown) < len(steps) else "Steps"
+    heading += ", in the order of the log:"
     return [heading, *(_describe_step(step, is_blamed=step is blamed) for step in shown), ""]
 
 

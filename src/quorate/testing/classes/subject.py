@@ -12,7 +12,7 @@ from quorate.classes.replicated import Replicated, definition_of
 from quorate.testing.classes.local_inputs import is_users_file
 
 MAX_NODES = 7
-_MAX_ERROR_LINES = 6
+_MAX_ERROR_LINES = 10
 
 ClientFunction = Callable[[Any], Awaitable[object]]
 StateCheck = Callable[[Any], object]

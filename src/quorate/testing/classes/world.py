@@ -55,11 +55,11 @@ Seeds take these in turn, so that a few runs have them all.
 _MAX_RAFT_STATES = (500, 2_000, 8_000)
 """The sizes of the log at which nodes take snapshots: after a few commands, or after dozens."""
 _CALM_US = SECOND_US
-"""How long clients are still started again after the faults."""
+"""How long clients are still started again when the cluster is whole."""
 _OPERATOR_PAUSE_US = 300_000
 _POLL_US = 100_000
-_UPGRADES_BETWEEN = (0.1, 0.4)
-"""When the servers are upgraded, as shares of the time with faults."""
+_STEPS_BETWEEN_UPGRADES = (2, 30)
+"""How many steps there are before each server is upgraded, so that both versions execute some."""
 
 
 class _Options(RunOptions, frozen=True):
@@ -156,13 +156,12 @@ class ClassWorld:
         self.recorder.failed(error)
 
     def _run(self) -> None:
-        first, *upgrades = self._subject.releases
-        for server in self._cluster.programs:
-            self._install(server, first)
+        servers = self._cluster.programs
+        for server in servers:
+            self._install(server, self._subject.releases[0])
             server.start()
-            for release in upgrades:
-                at_us = self._rng.uniform(*_UPGRADES_BETWEEN) * self._subject.seconds * SECOND_US
-                self._scheduler.at(round(at_us), partial(self._upgrade, server, release))
+        if len(self._subject.releases) > 1:
+            self._plan_upgrades(self._rng.sample(servers, len(servers)))
         self._operator.start()
         self._faults.start(until=self._duration_us)
         self._scheduler.run_until(self._duration_us, self._after_event)
@@ -170,6 +169,8 @@ class ClassWorld:
         self._wait_for(self._describe_damage, HEALING_US)
         self._operator.stop()
         self._scheduler.run_until(self.now + _CALM_US, self._after_event)
+        for client in self._all_clients():
+            client.repeats = False
         self._wait_for(partial(self._describe_open_call, self.now), HEALING_US)
         self._wait_for(self._describe_unfinished_work, self._subject.settle_seconds * SECOND_US)
         for server in self._cluster.programs:
@@ -220,7 +221,6 @@ class ClassWorld:
                 function,
                 number,
                 rng=self._fork(),
-                rounds_until_s=(self._duration_us + _CALM_US) / SECOND_US,
                 report=self.inspector.report,
             )
             for number, function in enumerate(release.clients, 1)
@@ -237,9 +237,23 @@ class ClassWorld:
             )
         )
 
-    def _upgrade(self, server: ProgramServer, release: Release) -> None:
+    def _plan_upgrades(self, servers: list[ProgramServer]) -> None:
+        steps = len(self.inspector.steps) + self._rng.randint(*_STEPS_BETWEEN_UPGRADES)
+        self._scheduler.after(_POLL_US, partial(self._upgrade_when_due, servers, steps))
+
+    def _upgrade_when_due(self, servers: list[ProgramServer], steps: int) -> None:
+        """Upgrades the first server after this many steps, or when the faults have ended.
+
+        The first step is the declaration of the old version, which always comes before.
+        """
+        if len(self.inspector.steps) < (steps if self.now < self._duration_us else 1):
+            self._scheduler.after(_POLL_US, partial(self._upgrade_when_due, servers, steps))
+            return
+        (server, *others), release = servers, self._subject.releases[-1]
         self.recorder.mark(f"operator: installs version {release.cls.version}", [server.id], None)
         self._install(server, release)
+        if others:
+            self._plan_upgrades(others)
 
     @contextlib.contextmanager
     def _own_surroundings(self) -> Iterator[None]:
@@ -316,6 +330,9 @@ class ClassWorld:
                 return f"version {version} is not in force on node {server.id}"
         return ""
 
+    def _all_clients(self) -> list[ProgramClient]:
+        return [client for of_node in self._clients.values() for client in of_node]
+
     def _describe_open_call(self, begun_before: int) -> str:
         call = self.calls.oldest_open()
         if call is None or call.begun >= begun_before:
@@ -324,7 +341,7 @@ class ClassWorld:
 
     def _describe_unfinished_work(self) -> str:
         """A client that has returned before has to return again; the others may run for ever."""
-        clients = [client for of_node in self._clients.values() for client in of_node]
+        clients = self._all_clients()
         returning = [client.function for client in clients if client.has_returned]
         for client in clients:
             if client.is_running and client.function in returning:
