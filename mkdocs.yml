@@ -53,6 +53,7 @@ nav:
           - Your own class: develop/embedding/index.md
           - Classes: develop/embedding/classes.md
           - Nodes and calls: develop/embedding/nodes.md
+          - Testing a class: develop/embedding/testing.md
           - Operating: develop/embedding/operating.md
           - Raft alone: develop/embedding/raft.md
       - Programs:
