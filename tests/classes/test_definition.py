@@ -101,6 +101,13 @@ def test_wrong_argument_is_refused_with_its_place(hint, value, text):
         prepare(hint, value)
 
 
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs the `type` statement")
+def test_alias_may_be_generic_and_recursive():
+    names = {}
+    exec("type Tree[T] = list[T | Tree[T]]", names)
+    assert prepare(names["Tree"][Item], [Item(), [Item()]]).since == 1
+
+
 def test_call_needs_the_version_of_each_field_that_it_uses():
     assert prepare(Item, Item(1)).since == 1
     assert prepare(Item, Item(note="a")).since == 2

@@ -177,6 +177,8 @@ class TypeCatalog:
         if isinstance(hint, NewType):
             return self._read(hint.__supertype__)
         if type(origin).__name__ == "TypeAliasType":  # the `type` statement of Python 3.12
+            for argument in arguments:  # makes their classes storable
+                self._read(argument)
             return self._read_alias(origin)
         if origin in _WRAPPERS:
             return self._read(arguments[0])
