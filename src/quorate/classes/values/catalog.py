@@ -177,9 +177,7 @@ class TypeCatalog:
         if isinstance(hint, NewType):
             return self._read(hint.__supertype__)
         if type(origin).__name__ == "TypeAliasType":  # the `type` statement of Python 3.12
-            for argument in arguments:  # makes their classes storable
-                self._read(argument)
-            return self._read_alias(origin)
+            return self._read_alias(origin, arguments)
         if origin in _WRAPPERS:
             return self._read(arguments[0])
         if origin in (typing.Union, types.UnionType):
@@ -194,7 +192,9 @@ class TypeCatalog:
             return TupleAnnotation([self._read(argument) for argument in arguments])
         return self._read_class(origin, [self._read(each) for each in arguments if each is not ...])
 
-    def _read_alias(self, alias: Any) -> Annotation:
+    def _read_alias(self, alias: Any, arguments: tuple[Any, ...]) -> Annotation:
+        for argument in arguments:  # makes their classes storable
+            self._read(argument)
         if alias not in self._named:
             self._named[alias] = ANYTHING  # where it refers to itself
             self._named[alias] = self._read(alias.__value__)
