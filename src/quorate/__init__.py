@@ -31,7 +31,6 @@ from quorate import compilation, old_paths  # noqa: F401 - first: they choose ho
 if TYPE_CHECKING:
     from quorate.classes.context import CommandContext
     from quorate.classes.errors import (
-        IncompatibleClassError,
         ResultLostError,
         UnstorableError,
         VersionNotInForceError,
@@ -103,7 +102,7 @@ if TYPE_CHECKING:
     from quorate.embedded.blocking import EmbeddedNode
     from quorate.embedded.errors import NodeStoppedError
     from quorate.embedded.replicated_machine import ReplicatedMachine
-    from quorate.replica.versions import WrongMachineError
+    from quorate.replica.versions import IncompatibleClassError
 
 __all__ = [
     "AccessError",
@@ -183,7 +182,6 @@ __all__ = [
     "UnstorableError",
     "VersionNotInForceError",
     "WrongClusterError",
-    "WrongMachineError",
     "command",
     "query",
     "since",

@@ -189,6 +189,7 @@ class Server(SimulatedServer):
     def _new_driver(self, store):
         """Returns a driver without checks of the disk, because tests change its files."""
         cluster = self._cluster
+        self._announced = cluster.service.announced
         node = Node(
             store.identity,
             durable=store.take_durable_state(),
@@ -252,6 +253,7 @@ class Server(SimulatedServer):
             features=self._cluster.features,
             date_ms=self.clock.unix_ms,
             memory_bytes=self.node.overview.info.memory_bytes,
+            machine=self._announced,
         )
         other.node.peer_announced(hello, other.clock.unix_ms, other.now)
         other.has_input = True

@@ -8,13 +8,6 @@ class UnstorableError(TypeError):
     """
 
 
-class IncompatibleClassError(ValueError):
-    """The log or a snapshot has a command, type or field that this release of the program lacks.
-
-    It stops the node, which would otherwise differ from the nodes that can read the data.
-    """
-
-
 class VersionNotInForceError(Exception):
     """A call needs a later version of the class than the one in force. It was not executed."""
 

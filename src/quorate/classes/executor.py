@@ -8,12 +8,13 @@ from typing import Any
 from quorate.classes.calls import Invocation, decode_call
 from quorate.classes.context import Circumstances
 from quorate.classes.definition import Arguments
-from quorate.classes.errors import IncompatibleClassError, VersionNotInForceError
+from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.exceptions import is_local
 from quorate.classes.host import ClassHost, Incident
 from quorate.classes.replicated import Replicated, attach
 from quorate.classes.replies import limited, refusal
 from quorate.classes.timers import TimerTable
+from quorate.replica.versions import IncompatibleClassError
 from quorate.slices import pause_point
 
 TIMERS_PER_ENTRY = 256

@@ -6,12 +6,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.classes.errors import (
-    IncompatibleClassError,
-    ResultLostError,
-    UnstorableError,
-    VersionNotInForceError,
-)
+from quorate.classes.errors import ResultLostError, UnstorableError, VersionNotInForceError
 from quorate.classes.exceptions import (
     ExceptionOrigin,
     StoredException,
@@ -20,6 +15,7 @@ from quorate.classes.exceptions import (
     store_exception,
 )
 from quorate.classes.values.codec import ValueCodec
+from quorate.replica.versions import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
 """The limit on the reply to a command, which every node stores until the caller has it."""

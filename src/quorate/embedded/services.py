@@ -9,11 +9,13 @@ import msgspec
 from quorate.classes.calls import QueryCall
 from quorate.classes.host import ClassHost, Incident
 from quorate.classes.machine import ClassMachine
+from quorate.classes.versions.compatibility import own_version
 from quorate.kv.data.event_stream import KeyInterest
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.figures import Figures
 from quorate.node.service import Service
+from quorate.replica.comparison.digester import OrderedHash
 from quorate.replica.state_machine import StateMachine
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
@@ -35,7 +37,13 @@ class QueryFailure(msgspec.Struct, frozen=True):
 
 def class_service(host: ClassHost) -> Service:
     """Returns the service that replicates a class."""
-    return Service(lambda: ServedClass(host), _encode_machine_reply)
+    return Service(
+        lambda: ServedClass(host),
+        _encode_machine_reply,
+        new_hash=OrderedHash,
+        holds_entries=True,
+        version=own_version(host.definition),
+    )
 
 
 def machine_service(new_machine: Callable[[], StateMachine[Any, Any]]) -> Service:

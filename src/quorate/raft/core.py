@@ -327,12 +327,12 @@ class Raft(ServerState):
             role.election_deadline = self._new_election_deadline()
             self._remote.postpone_forwards(now)
 
-    def deadline(self) -> int | None:
+    def deadline(self, *, can_apply: bool = True) -> int | None:
         """Returns the latest time at which `wake` should be called.
 
-        The deadline is now if `take_events` has more entries.
+        The deadline is now if `take_events` has more entries, and the layer above `can_apply`.
         """
-        if self._delivery.is_due(self.commit_index):
+        if can_apply and self._delivery.is_due(self.commit_index):
             return self._now
         if isinstance(self._role, Leader):
             return self._role.deadline()

@@ -111,7 +111,6 @@ class Replica(Generic[QueryT, ResultT]):
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # being applied
         self._holds_entries = holds_entries
-        self._held_at: int | None = None  # the last `take_reports`, if it has held entries
         self._has_caught_up = False
         self._wants_commits = False
         self._restore_from: SnapshotMetadata | None = None
@@ -238,10 +237,9 @@ class Replica(Generic[QueryT, ResultT]):
                 break
         self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
         self._submissions.interrupt_if_deposed()
-        self._held_at = now if self._is_holding else None
-        if self.state.is_entry_open or self._held_at is not None:
+        if self.state.is_entry_open or self._is_holding:
             self._raft.postpone_forwards(now)
-        elif self._keys_may_expire:
+        if self._keys_may_expire and not self.state.is_entry_open:
             self._next_deadline_ms = self.state.next_deadline_ms
         reports = self._submissions.take_outcomes()
         reports.extend(reads)
@@ -486,9 +484,7 @@ class Replica(Generic[QueryT, ResultT]):
         """Returns when to call `wake` and `take_ready` next, at the latest."""
         if self.jobs.is_busy:
             return self.jobs.paused_at
-        if self._held_at is not None and not self._is_holding:
-            return self._held_at
-        due = earliest(self._raft.deadline(), self._expiry_deadline())
+        due = earliest(self._raft.deadline(can_apply=not self._is_holding), self._expiry_deadline())
         return earliest(due, self.snapshot_deadline())
 
     def snapshot_deadline(self) -> int | None:

@@ -13,8 +13,11 @@ import msgspec
 from quorate.wire.announcement import MachineVersion
 
 
-class WrongMachineError(Exception):
-    """The data was written by another class, or by a version that this node's class cannot keep."""
+class IncompatibleClassError(ValueError):
+    """The log or a snapshot is of another class, or of a version that this one cannot keep.
+
+    It stops the node, which would otherwise differ from the nodes that can read the data.
+    """
 
 
 @runtime_checkable
@@ -30,7 +33,7 @@ class VersionedMachine(Protocol):
         """Sets the version, right after `enter`.
 
         Raises:
-            WrongMachineError: this machine does not fit the declaration.
+            IncompatibleClassError: this machine does not fit the declaration.
         """
         ...
 
@@ -41,7 +44,7 @@ class OwnVersion(msgspec.Struct, frozen=True):
     Attributes:
         announced: what the node's hello says of it.
         declaration: the data of the entry that sets this version.
-        check: raises `WrongMachineError` unless the machine fits a declaration.
+        check: raises `IncompatibleClassError` unless the machine fits a declaration.
     """
 
     announced: MachineVersion
@@ -50,9 +53,9 @@ class OwnVersion(msgspec.Struct, frozen=True):
 
 
 def declare(machine: object, declaration: bytes) -> None:
-    """Applies an entry that sets the version, or raises `WrongMachineError`."""
+    """Applies an entry that sets the version, or raises `IncompatibleClassError`."""
     if not isinstance(machine, VersionedMachine):
-        raise WrongMachineError(
+        raise IncompatibleClassError(
             "the data belongs to a program's `Replicated` class: open it with that program"
         )
     machine.declare(declaration)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from enum import Enum
 from typing import Annotated, Any, Literal, NewType, NotRequired, Required, TypeVar
 
-from quorate.classes.errors import IncompatibleClassError, UnstorableError
+from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import AddedIn
 from quorate.classes.values.annotations import (
     ANYTHING,
@@ -38,6 +38,7 @@ from quorate.classes.values.records import (
     defaults_of,
     record_kind_of,
 )
+from quorate.replica.versions import IncompatibleClassError
 
 _NUMBERS: dict[object, tuple[type, ...]] = {float: (float, int), complex: (complex, float, int)}
 _WRAPPERS = (Annotated, Required, NotRequired, typing.Final)

@@ -20,7 +20,8 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from quorate.classes.errors import IncompatibleClassError, UnstorableError
+from quorate.classes.errors import UnstorableError
+from quorate.replica.versions import IncompatibleClassError
 
 ATOMS = frozenset({type(None), bool, int, float, str, bytes})
 """The types that MessagePack keeps. Their subclasses are not atoms."""

@@ -37,7 +37,7 @@ from quorate.raft.settings import Settings
 from quorate.replica.failures import ApplyError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.replica.versions import WrongMachineError
+from quorate.replica.versions import IncompatibleClassError
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig
@@ -434,7 +434,7 @@ def serve(ctx: click.Context, /, *, log_format: str, stop_with_stdin: bool, **_:
         StartError,
         StorageError,
         UnknownLevelError,
-        WrongMachineError,
+        IncompatibleClassError,
     ) as error:
         raise CommandFailure(str(error)) from error
     except ApplyError as error:

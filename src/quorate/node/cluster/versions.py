@@ -16,7 +16,7 @@ from quorate.protocol.status import MachineStatus
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replica import Replica
-from quorate.replica.versions import OwnVersion, VersionedMachine, WrongMachineError
+from quorate.replica.versions import IncompatibleClassError, OwnVersion, VersionedMachine
 from quorate.wire.announcement import MachineVersion
 
 
@@ -29,7 +29,7 @@ class ClusterVersion:
         log: the entries in the log at startup.
 
     Raises:
-        WrongMachineError: the class does not fit the log.
+        IncompatibleClassError: the class does not fit the log.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class ClusterVersion:
                 own.check(entry.data)
                 is_declared = True
             elif not is_declared and has_writes(entry):
-                raise WrongMachineError(
+                raise IncompatibleClassError(
                     "the data belongs to a key/value server or a `ReplicatedMachine`, not to the "
                     f"class {own.announced.name}: give this node a directory of its own"
                 )

@@ -8,6 +8,7 @@ from quorate.node.findings.embedded import fitted
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.replicas import REPLICAS
+from quorate.node.findings.versions import VERSIONS
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 FAMILIES = {
@@ -18,6 +19,7 @@ FAMILIES = {
     "Limits": LIMITS,
     "Archive": ARCHIVE,
     "Files and secrets": FILES,
+    "Versions of a class": VERSIONS,
 }
 """The groups of findings, by their headings in the manual."""
 FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.findings)

@@ -1,0 +1,1 @@
+"""The versions of a replicated class: what each declares, and how one follows another."""

@@ -1,0 +1,115 @@
+"""Snapshots and digests of a class, on a cluster in memory."""
+
+# ruff: noqa: RUF012 - each instance gets a copy of a default
+
+import itertools
+from typing import Any
+
+import pytest
+from tests.classes.versions.nodes import ClassCluster
+from tests.node.cluster import SECOND
+
+from quorate import Replicated, command, query
+from quorate.node.local.call import CallEnding
+
+CLOCK = itertools.count()
+
+
+class Store(Replicated):
+    texts: dict[int, str] = {}
+    anything: Any = None
+
+    @command
+    def fill(self, count: int) -> None:
+        for _ in range(count):
+            self.texts[len(self.texts)] = "t" * 8000
+
+    @command
+    def keep_a_function(self) -> None:
+        self.anything = []
+        self.anything.append(print)
+
+    @command
+    def read_the_clock(self) -> None:
+        self.anything = next(CLOCK)
+
+    @command
+    def forget(self) -> None:
+        self.anything = None
+
+    @query
+    def count(self) -> int:
+        return len(self.texts)
+
+
+@pytest.fixture
+def cluster():
+    cluster = ClassCluster(Store)
+    cluster.call(1, "fill", 100)
+    return cluster
+
+
+def test_commands_wait_for_a_snapshot_while_raft_and_queries_go_on(cluster):
+    leader = cluster.lead()
+    term, leader.snapshots_are_stalled = leader.raft.current_term, True
+    cluster.take_snapshots(leader.id)
+    assert cluster.call(leader.id, "count") == 100
+    waiting = cluster.begin(leader.id, "fill", 1)
+    cluster.run(8 * SECOND)
+    assert waiting.ending is None
+    assert leader.raft.commit_index > leader.node.state.last_applied
+    leader.snapshots_are_stalled = False
+    cluster.settle()
+    assert waiting.ending is CallEnding.ANSWERED
+    assert leader.raft.current_term == term
+    cluster.install(leader.id, Store)
+    assert cluster.call(leader.id, "count") == 101
+
+
+def test_a_command_right_behind_a_round_of_comparison_waits_for_the_digest(cluster):
+    leader = cluster.lead()
+    leader.node.comparer.begin_round(cluster.now)
+    waiting = cluster.begin(leader.id, "fill", 1)
+    cluster.settle()
+    assert waiting.ending is CallEnding.ANSWERED
+    cluster.run(SECOND)
+    (digest,) = {server.node.status().comparison.digest for server in cluster.up}
+    assert digest
+
+
+def test_the_snapshot_of_the_leader_replaces_one_that_a_follower_is_taking(cluster):
+    leader = cluster.lead()
+    follower = next(server for server in cluster.up if server is not leader)
+    cluster.isolate(follower.id)
+    cluster.call(leader.id, "fill", 1)
+    cluster.take_snapshots(leader.id)
+    follower.snapshots_are_stalled = True
+    cluster.take_snapshots(follower.id)
+    cluster.heal()
+    cluster.run(SECOND)
+    assert cluster.call(follower.id, "count") == 101
+    assert len(cluster.compare()) == 1
+
+
+def test_a_value_that_cannot_be_stored_is_reported_and_stops_no_node(cluster):
+    cluster.call(1, "keep_a_function")
+    assert cluster.compare() == {""}
+    assert "Store.anything[0] cannot be stored" in cluster.findings(1)["snapshot-failed"].cause
+    cluster.call(1, "forget")
+    cluster.run(10 * SECOND)
+    status = cluster[1].node.status()
+    assert status.snapshot_index > 0
+    assert not status.snapshot_refusal
+
+
+def test_a_command_that_reads_the_clock_is_found_without_an_operator():
+    cluster = ClassCluster(Store, compare_period_s=2)
+    cluster.call(1, "read_the_clock")
+    cluster.run(3 * SECOND)
+    assert "reads a clock" in cluster.findings(1)["replicas-differ"].action
+
+
+def test_a_single_node_that_differs_is_quarantined(cluster):
+    cluster.instance(2).texts[0] = "changed from outside"
+    cluster.compare()
+    assert [bool(server.node.status().quarantine) for server in cluster.up] == [False, True, False]

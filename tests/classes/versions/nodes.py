@@ -1,0 +1,80 @@
+"""A cluster in memory on which each node may run another release of a class."""
+
+import msgspec
+from tests.classes.versions.releases import host_of
+from tests.node.cluster import SECOND, Cluster
+
+from quorate.embedded.services import class_service
+from quorate.node.local.call import CallEnding, LocalCall
+from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.wire.announcement import COMPARISON
+
+
+class ClassCluster(Cluster):
+    """Takes snapshots only on request, and keeps no log behind them."""
+
+    def __init__(self, cls, *, compare_period_s=0):
+        self.hosts = dict.fromkeys((1, 2, 3), host_of(cls))
+        super().__init__(
+            service=class_service(self.hosts[1]),
+            features=(COMPARISON,),
+            snapshots=SnapshotSettings(max_raft_state=NEVER),
+        )
+        self.node_settings = msgspec.structs.replace(
+            self.node_settings, compare_period_s=compare_period_s
+        )
+        for server in self.up:
+            self.reboot(server)
+        self.lead()
+
+    def lead(self):
+        """Returns the leader, after the nodes have had the time to raise the version."""
+        self.run_until_led()
+        self.run(SECOND // 5)
+        return self.run_until_led()
+
+    def install(self, node, cls):
+        """Restarts a node with a release of the class."""
+        self.hosts[node] = host_of(cls)
+        self.service = class_service(self.hosts[node])
+        self.reboot(self[node])
+        self.lead()
+
+    def begin(self, node, name, *args):
+        host = self.hosts[node]
+        prepared = host.prepare(getattr(host.definition.cls, name), args, {})
+        is_command = host.definition.methods[name].is_command
+        call = LocalCall(command=prepared.data) if is_command else LocalCall(query=prepared)
+        self[node].node.local.add(call)
+        self[node].schedule_turn()
+        return call
+
+    def call(self, node, name, *args):
+        call = self.begin(node, name, *args)
+        self.run(SECOND // 5)
+        assert call.ending is CallEnding.ANSWERED
+        return self.hosts[node].result_of(call.result)
+
+    def take_snapshots(self, *nodes):
+        for node in nodes:
+            self[node].node.replica.request_snapshot()
+            self[node].schedule_turn()
+        self.settle()
+
+    def compare(self):
+        """Runs a round of comparison, and returns the different digests."""
+        self.lead().node.comparer.begin_round(self.now)
+        self.run(SECOND)
+        return {server.node.status().comparison.digest for server in self.up}
+
+    def instance(self, node):
+        return self[node].node.state.machine.instance
+
+    @property
+    def versions(self):
+        return [server.node.status().machine.version for server in self.up]
+
+    def findings(self, node):
+        self[node].node.status()
+        self.run(4 * SECOND)
+        return {each.name: each for each in self[node].node.status().findings}

@@ -1,0 +1,117 @@
+"""A class changes node by node, on a cluster in memory."""
+
+import pytest
+from tests.classes.versions.nodes import ClassCluster
+from tests.classes.versions.releases import first_release, host_of, second_release, third_release
+from tests.node.cluster import SECOND, Cluster
+from tests.node.test_local_calls import Letters, result
+
+from quorate import command
+from quorate.classes.errors import VersionNotInForceError
+from quorate.embedded.services import class_service, machine_service
+from quorate.replica.versions import IncompatibleClassError
+
+FIRST, SECOND_RELEASE, THIRD = first_release(), second_release(), third_release()
+
+
+@pytest.fixture
+def mixed():
+    """Nodes 1 and 2 run the second release, and have replayed a command of the first."""
+    cluster = ClassCluster(FIRST)
+    cluster.call(1, "open", "a", 5)
+    cluster.install(1, SECOND_RELEASE)
+    cluster.install(2, SECOND_RELEASE)
+    return cluster
+
+
+def test_mixed_releases_give_equal_replies_and_digests(mixed):
+    assert mixed.call(1, "open", "b", 7).balance == mixed.call(3, "open", "c", 7).balance == 7
+    assert mixed.versions == [1, 1, 1]
+    assert len(mixed.compare()) == 1
+    assert [server.node.status().quarantine for server in mixed.up] == [None] * 3
+    for call in (("close", "a"), ("open", "d", 1, 2)):
+        with pytest.raises(VersionNotInForceError):
+            mixed.call(1, *call)
+    status = mixed[1].node.status()
+    assert (status.machine.name, status.machine.latest_version) == ("Bank", 2)
+    assert [member.latest_version for member in status.members] == [2, 2, 1]
+
+
+def test_the_old_release_loads_a_snapshot_of_the_new_one(mixed):
+    mixed.take_snapshots(1)
+    mixed.install(1, FIRST)
+    assert mixed.call(1, "names") == ["a"]
+    assert len(mixed.compare()) == 1
+
+
+def test_the_last_member_raises_the_version_and_what_is_new_begins_at_its_default(mixed):
+    mixed.take_snapshots(1, 3)  # node 2 keeps what its replay has set
+    mixed.call(1, "open", "b")
+    mixed.install(3, SECOND_RELEASE)
+    assert mixed.versions == [2, 2, 2]
+    for node in (1, 2, 3):
+        bank = mixed.instance(node)
+        assert (bank.upgrades, bank.openings, bank.accounts["b"].opened) == ([2], 0, 0)
+        assert all(tag.weight == 0 and tag in bank.tags for tag in bank.tags)
+    assert mixed.call(3, "open", "c", 1, 2).opened > 0
+    mixed.call(2, "close", "a")
+    mixed.install(2, SECOND_RELEASE)  # replays the raise
+    assert len(mixed.compare()) == 1
+
+
+def test_a_member_that_is_down_delays_the_raise(mixed):
+    mixed.install(1, FIRST)
+    mixed.install(3, SECOND_RELEASE)
+    mixed.crash(mixed[3])  # it may come back with the first release
+    mixed.install(1, SECOND_RELEASE)
+    assert mixed.versions == [1, 1]
+
+
+def test_two_classes_of_one_version_are_not_raised_to(mixed):
+    class Bank(SECOND_RELEASE):
+        @command(since=2)
+        def other(self) -> None: ...
+
+    mixed.install(3, Bank)
+    assert mixed.versions == [1, 1, 1]
+    finding = mixed.findings(mixed.lead().id)["version-not-raised"]
+    assert "version 2 differs between the members" in finding.cause
+
+
+def test_a_skipped_version_is_upgraded_to_but_a_new_cluster_needs_no_upgrade():
+    cluster = ClassCluster(FIRST)
+    for node in (1, 2, 3):
+        cluster.install(node, THIRD)
+    assert (cluster.versions, cluster.instance(1).upgrades) == ([3, 3, 3], [2, 3])
+    cluster = ClassCluster(THIRD)
+    assert (cluster.versions, cluster.instance(1).upgrades) == ([3, 3, 3], [])
+
+
+@pytest.mark.parametrize("snapshots", [(), (1,)])
+def test_a_release_that_is_too_old_stops(snapshots):
+    cluster = ClassCluster(SECOND_RELEASE)
+    cluster.take_snapshots(*snapshots)
+    with pytest.raises(IncompatibleClassError, match="raised Bank to version 2"):
+        cluster.install(1, FIRST)
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_class_refuses_the_data_of_another_machine(has_snapshot):
+    cluster = Cluster(1, service=machine_service(Letters))
+    server = cluster.run_until_led()
+    result(cluster, server, b"a")
+    if has_snapshot:
+        server.node.replica.request_snapshot()
+        cluster.run(SECOND)
+    cluster.service = class_service(host_of(FIRST))
+    with pytest.raises(IncompatibleClassError, match="not to the class Bank"):  # noqa: PT012
+        cluster.reboot(server)
+        cluster.run(SECOND)
+
+
+def test_another_machine_refuses_the_log_of_a_class():
+    cluster = ClassCluster(FIRST)
+    cluster.service = machine_service(Letters)
+    cluster.reboot(cluster[1])
+    with pytest.raises(IncompatibleClassError, match="open it with that program"):
+        cluster.lead()
