@@ -98,6 +98,7 @@ class NodeTls:
         """Stops following the files."""
         if self._watching is not None:
             self._watching.cancel()
+            self._watching = None  # it refers to the node, which a later run replaces
 
     async def _watch(self, on_change: Callable[[], None]) -> None:
         last_problem = ""
