@@ -2,14 +2,18 @@
 
 # ruff: noqa: RUF012 - each instance gets a copy of a default
 
+import gc
 import itertools
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
 from tests.classes.versions.nodes import ClassCluster
+from tests.classes.versions.releases import host_of
 from tests.node.cluster import SECOND
 
 from quorate import Replicated, command, query
+from quorate.classes.machine import ClassMachine
 from quorate.node.local.call import CallEnding
 
 CLOCK = itertools.count()
@@ -113,3 +117,22 @@ def test_a_single_node_that_differs_is_quarantined(cluster):
     cluster.instance(2).texts[0] = "changed from outside"
     cluster.compare()
     assert [bool(server.node.status().quarantine) for server in cluster.up] == [False, True, False]
+
+
+@dataclass
+class Note:
+    text: str
+    words: list[str]
+
+
+class Notes(Replicated):
+    notes: list[Note] = []
+
+
+def test_a_snapshot_leaves_no_objects_behind():
+    """`vars` gave each record a dict. The garbage collection that followed caused elections."""
+    machine = ClassMachine(host_of(Notes))
+    machine.instance.notes += [Note("", []) for _ in range(1_000)]
+    before = len(gc.get_objects())
+    machine.digest()
+    assert len(gc.get_objects()) < before + 500

@@ -4,6 +4,7 @@ Fields are stored by name, so a later release may reorder them and add some with
 """
 
 import dataclasses
+import gc
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial
@@ -71,14 +72,26 @@ class RecordKind(ValueKind):
         self.shape = (self.name, *self._names)
 
     def take_apart(self, value: Any, version: int) -> TakenApart:
-        has_only_fields = not self._has_dict or vars(value).keys() == self.fields.keys()
-        if self._get_all and has_only_fields and version >= self._latest_version:
+        if self._get_all and version >= self._latest_version and self._has_only_fields(value):
             try:
                 return self.shape, self._get_all(value)
             except AttributeError:
                 pass  # a slot is not set
         stored = self._stored_attributes(value, version)
         return (self.name, *stored), tuple(stored.values())
+
+    def _has_only_fields(self, value: object) -> bool:
+        """Avoids `vars` where it can, because that gives the object a dict for good.
+
+        A million new dicts take memory, and start a full garbage collection that stops the node.
+        Until an object has a dict, it refers directly to its class and to its attributes.
+        """
+        if not self._has_dict:
+            return True
+        known = [self.cls, *[getattr(value, name, _UNSET) for name in self._names]]
+        if sorted(map(id, gc.get_referents(value))) == sorted(map(id, known)):
+            return True
+        return vars(value).keys() == self.fields.keys()
 
     def _stored_attributes(self, value: object, version: int) -> dict[str, Any]:
         stored = {}
@@ -90,7 +103,7 @@ class RecordKind(ValueKind):
                 stored[name] = part
             elif not self._may_be_unset(name):
                 raise UnstorableError(f"a {type_name(self.cls)} without its field {name!r}")
-        for name, part in vars(value).items() if self._has_dict else ():
+        for name, part in () if self._has_only_fields(value) else vars(value).items():
             if name not in self.fields and name != "__orig_class__":  # set by `Box[int]()`
                 stored[_UNDECLARED + name] = part
         return stored
