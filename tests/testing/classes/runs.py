@@ -3,7 +3,7 @@
 import contextlib
 
 from quorate import Replicated, command, query
-from quorate.testing.classes.subject import Release, Subject
+from quorate.testing.classes.subject import ProgramRelease, SimulationSubject
 from quorate.testing.classes.world import ClassWorld
 
 
@@ -32,7 +32,7 @@ def client_of(cls):
 def run(cls=Tally, *clients, seed=1, upgrade_to=None, **options):
     """Returns the world after a run of one second; by default with a client that adds and reads."""
     clients = clients or (client_of(cls),)
-    releases = [Release(each, clients, cls) for each in (cls, upgrade_to) if each]
+    releases = [ProgramRelease(each, clients, cls) for each in (cls, upgrade_to) if each]
     defaults = {
         "invariant": None,
         "final": None,
@@ -41,7 +41,7 @@ def run(cls=Tally, *clients, seed=1, upgrade_to=None, **options):
         "seconds": 1,
         "settle_seconds": 2,
     }
-    world = ClassWorld(Subject(releases=tuple(releases), **defaults | options), seed)
+    world = ClassWorld(SimulationSubject(releases=tuple(releases), **defaults | options), seed)
     world.run()
     return world
 

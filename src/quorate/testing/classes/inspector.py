@@ -31,7 +31,7 @@ from quorate.testing.classes.steps import (
     SteppedMachine,
     digest_of,
 )
-from quorate.testing.classes.subject import Subject, describe_error, describe_failed_check
+from quorate.testing.classes.subject import SimulationSubject, describe_error, describe_failed_check
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
 _UNWATCHED = contextlib.nullcontext()
@@ -75,7 +75,7 @@ class Inspector:
         mistake: the first mistake that was found.
     """
 
-    def __init__(self, subject: Subject, calls: CallLog, scheduler: Scheduler) -> None:
+    def __init__(self, subject: SimulationSubject, calls: CallLog, scheduler: Scheduler) -> None:
         self.hosts = {
             release.cls: ClassHost(release.cls, report=self._note_incident, around=self._around)
             for release in subject.releases

@@ -14,7 +14,7 @@ from quorate.testing.classes.clients import SimulatedNode
 from quorate.testing.classes.other_processes import OtherProcesses
 from quorate.testing.classes.report import SimulationError, report
 from quorate.testing.classes.steps import MistakeError
-from quorate.testing.classes.subject import Release, Subject
+from quorate.testing.classes.subject import ProgramRelease, SimulationSubject
 from quorate.testing.classes.world import ClassWorld
 
 ClassT = TypeVar("ClassT", bound=Replicated)
@@ -107,14 +107,14 @@ class Simulation:
             TypeError: the class, a client or a check cannot be used.
         """
         __tracebackhide__ = True  # pytest shows the caller's line, and none of this file
-        releases = [first := Release(cls, tuple(clients), cls)]
+        releases = [first := ProgramRelease(cls, tuple(clients), cls)]
         if upgrade_to is not None and upgraded_clients is not None:
-            releases.append(Release(upgrade_to, tuple(upgraded_clients), upgrade_to))
+            releases.append(ProgramRelease(upgrade_to, tuple(upgraded_clients), upgrade_to))
         elif upgrade_to is not None:
-            releases.append(Release(upgrade_to, first.clients, cls))
+            releases.append(ProgramRelease(upgrade_to, first.clients, cls))
         elif upgraded_clients is not None:
             raise TypeError("upgraded_clients needs upgrade_to")
-        subject = Subject(
+        subject = SimulationSubject(
             releases=tuple(releases),
             invariant=invariant,
             final=final,
@@ -141,7 +141,7 @@ class Simulation:
         return SimulationSummary(**totals)
 
     def _report(
-        self, subject: Subject, world: ClassWorld, reset: Callable[[], object] | None
+        self, subject: SimulationSubject, world: ClassWorld, reset: Callable[[], object] | None
     ) -> SimulationError:
         hash_seed = os.environ.get("PYTHONHASHSEED", "")
         variables = f"PYTHONHASHSEED={hash_seed} " * hash_seed.isdigit()
@@ -181,7 +181,7 @@ def _batches_of(seeds: Sequence[int]) -> Iterable[list[int]]:
 
 
 def _run_until_failure(
-    subject: Subject, seeds: list[int], reset: Callable[[], object] | None
+    subject: SimulationSubject, seeds: list[int], reset: Callable[[], object] | None
 ) -> list[ClassWorld]:
     worlds: list[ClassWorld] = []
     for seed in seeds:
@@ -191,7 +191,9 @@ def _run_until_failure(
     return worlds
 
 
-def _run_one(subject: Subject, seed: int, reset: Callable[[], object] | None) -> ClassWorld:
+def _run_one(
+    subject: SimulationSubject, seed: int, reset: Callable[[], object] | None
+) -> ClassWorld:
     if reset is not None:
         reset()
     world = ClassWorld(subject, seed)

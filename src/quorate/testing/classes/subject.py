@@ -18,7 +18,7 @@ ClientFunction = Callable[[Any], Awaitable[object]]
 StateCheck = Callable[[Any], object]
 
 
-class Release(msgspec.Struct, frozen=True):
+class ProgramRelease(msgspec.Struct, frozen=True):
     """The program on a node.
 
     Attributes:
@@ -32,7 +32,7 @@ class Release(msgspec.Struct, frozen=True):
     clients_cls: type[Replicated]
 
 
-class Subject(msgspec.Struct, frozen=True, kw_only=True):
+class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
     """The arguments of `Simulation.run`, which describes them.
 
     Attributes:
@@ -43,7 +43,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
         ValueError: a number is out of range, or the upgrade raises no version.
     """
 
-    releases: tuple[Release, ...]
+    releases: tuple[ProgramRelease, ...]
     invariant: StateCheck | None
     final: StateCheck | None
     may_raise_after_change: tuple[type[Exception], ...]
@@ -70,7 +70,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
             )
 
 
-def _check_release(release: Release) -> None:
+def _check_release(release: ProgramRelease) -> None:
     definition_of(release.cls)
     if not release.clients:
         raise ValueError("a simulation needs at least one client")

@@ -25,8 +25,8 @@ from quorate.testing.classes.inspector import Inspector
 from quorate.testing.classes.servers import Installation, ProgramCluster, ProgramServer
 from quorate.testing.classes.steps import MistakeError
 from quorate.testing.classes.subject import (
-    Release,
-    Subject,
+    ProgramRelease,
+    SimulationSubject,
     describe_error,
     describe_failed_check,
 )
@@ -82,7 +82,7 @@ class ClassWorld:
         failure: the error that has ended the run.
     """
 
-    def __init__(self, subject: Subject, seed: int) -> None:
+    def __init__(self, subject: SimulationSubject, seed: int) -> None:
         self.seed = seed
         self.entries: list[Entry] = []
         self.failure: Exception | None = None
@@ -215,7 +215,7 @@ class ClassWorld:
         )
         return replace(drawn, node=node)
 
-    def _install(self, server: ProgramServer, release: Release) -> None:
+    def _install(self, server: ProgramServer, release: ProgramRelease) -> None:
         self._clients[server.id] = clients = [
             ProgramClient(
                 function,
