@@ -95,7 +95,7 @@ class Driver:
         peers: the links to other nodes.
         log: the durable log.
         snapshots: reads and writes the snapshots on the disk.
-        backups: reads the files of backups; `stop` closes it. None without a port for clients.
+        backups: reads the files of backups; `stop` closes it. None if no client asks for any.
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
