@@ -54,6 +54,7 @@ nav:
           - Classes: develop/embedding/classes.md
           - Nodes and calls: develop/embedding/nodes.md
           - Testing a class: develop/embedding/testing.md
+          - Versions and large states: develop/embedding/versions.md
           - Operating: develop/embedding/operating.md
           - Raft alone: develop/embedding/raft.md
       - Programs:
@@ -131,6 +132,7 @@ nav:
       - Feature levels: internals/levels.md
       - Differences from the Raft paper: internals/raft.md
       - Files on disk: internals/files.md
+      - The data of a class: internals/class-data.md
       - Testing: internals/testing.md
       - History checker: checker.md
 
