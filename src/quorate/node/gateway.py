@@ -195,6 +195,11 @@ class Gateway:
                 connection.parser.large_limits = self._parser.large_limits
                 connection.state.is_trusted = False
 
+    def set_obstacle(self, obstacle: str) -> None:
+        """Notes why the node cannot serve; empty if it can."""
+        self.shedding.set_obstacle(obstacle)
+        self._parser.is_level_current = not obstacle
+
     def restarted(self, now: int) -> None:
         """Notes that the node has run before, so that clients may send their writes again."""
         self._dispatcher.retry_notice.restarted(now)

@@ -438,7 +438,7 @@ class Node:
 
     def _note_obstacle(self) -> None:
         if self._may_shed:
-            self.gateway.shedding.set_obstacle(self._serving.obstacle)
+            self.gateway.set_obstacle(self._serving.obstacle)
 
     @property
     def _has_leader(self) -> bool:

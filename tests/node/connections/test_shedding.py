@@ -14,6 +14,7 @@ from quorate.node.limits import NodeLimits
 from quorate.raft.messages import InstallSnapshot, ReadIndex
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
+from quorate.wire.announcement import Levels
 
 
 def is_master(cluster, server):
@@ -170,6 +171,22 @@ def test_a_removed_node_sheds_at_once(cluster):
     cluster.settle()
     assert idle.is_closed
     assert not is_master(cluster, server)
+
+
+@pytest.mark.parametrize("is_removed", [True, False], ids=["removed", "cut off"])
+def test_a_node_that_cannot_serve_does_not_deny_commands_of_later_levels(is_removed):
+    """It may have missed the raise. "Unknown command" would keep a client from moving on."""
+    cluster = Cluster(levels=Levels(1, 6))
+    cluster.run_until_led()
+    server = cluster.followers[0]
+    assert str(ask(cluster, server, "QUORATE.TOKEN")).startswith("ERR unknown")
+    cluster.isolate(server.id)
+    if is_removed:
+        server.node.removed()
+    else:
+        cluster.run(5 * SECOND)
+    assert str(ask(cluster, server, "QUORATE.TOKEN")).startswith("NOTLEADER")
+    assert str(ask(cluster, server, "NOSUCHCOMMAND")).startswith("ERR unknown")
 
 
 @pytest.fixture

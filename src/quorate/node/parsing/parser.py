@@ -34,6 +34,7 @@ Arguments = list[bytes]
 MAX_BLOCKING_KEYS: Final = 10_000
 """The most keys that one call waits for. A node probes them without a pause."""
 _MAX_KEPT_CALL_BYTES: Final = 4 * 1024
+_LEVEL_NOT_CURRENT: Final = "this node cannot serve, and lacks this command: use another one"
 
 
 class Parser:
@@ -43,6 +44,7 @@ class Parser:
         table: the commands of all levels.
         limits: the node's limits; read-only.
         level: the cluster's feature level; read-only.
+        is_level_current: False while the node cannot serve, and so may miss a raise of the level.
         commands: the commands of that level, by name in capitals; read-only.
         large_limits: what clients may send beyond the limits of level 1; read-only.
         max_reply_bytes: the limit on the reply to a read; read-only.
@@ -53,6 +55,7 @@ class Parser:
     def __init__(self, table: CommandTable, limits: NodeLimits) -> None:
         self.table = table
         self.limits = limits
+        self.is_level_current = True
         self._last_call: Arguments = []
         self._last_demand: Demand | None = None
         self.set_level(1)
@@ -124,6 +127,8 @@ class Parser:
             return CommandError(f"'{printable(arguments[0])}' is refused: {self.table.refusal}")
         name = arguments[0].upper()
         later = self.table.commands.get(name)
+        if later is not None and not self.is_level_current:
+            return CommandError(_LEVEL_NOT_CURRENT, code="NOTLEADER")
         is_blocking_pop = later is not None and "blocking" in later.flags and name.startswith(b"B")
         if is_blocking_pop and self.level >= Since.COLLECTIONS:
             return CommandError(
