@@ -246,7 +246,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the disk had no space for the last snapshot, and the log grows."
+          summary: "{{ $labels.instance }}: the last snapshot has failed, usually for lack of disk space, and the log grows."
           action: "Free or add disk space; the node tries again by itself."
 
       - alert: QuorateSnapshotLost
@@ -400,3 +400,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a certificate or list of revocations that the node needs has ended, so TLS fails."
           action: "Replace it."
+
+      - alert: QuorateVersionNotRaised
+        expr: quorate_finding{name="version-not-raised"} == 1
+        for: 1h
+        labels: {severity: notice}
+        annotations:
+          summary: "{{ $labels.instance }}: a member runs a later version of the class, which the other members do not all have."
+          action: "Start one release of the program on all members; the version is then raised by itself."
