@@ -26,16 +26,18 @@ class AccountRecord:
     """What a customer knows of an account.
 
     Attributes:
+        funds: its balance before the first payment.
         payments: how many were acknowledged.
         is_in_doubt: whether one more has an unknown outcome. The account is not used after that.
     """
 
     name: str
+    funds: int
     payments: int = 0
     is_in_doubt: bool = False
 
     def check(self, balance):
-        paid, rest = divmod(FUNDS - balance, PRICE)
+        paid, rest = divmod(self.funds - balance, PRICE)
         assert not rest, f"{self} has a balance of {balance}"
         assert paid >= self.payments, f"lost: the bank has {paid} payments of {self}"
         assert paid <= self.payments + self.is_in_doubt, f"doubled: {paid} payments of {self}"
@@ -85,7 +87,7 @@ class Customers(contextlib.AbstractContextManager):
         eventually(is_reached, f"{count} more payments")
 
     def audit(self, node):
-        """Compares the ledger with the balances on one node; returns the fees."""
+        """Compares the ledger with the balances on one node; returns the fees for payments."""
 
         def balance(account):
             return self._insist("balance", node, account=account)
@@ -96,16 +98,17 @@ class Customers(contextlib.AbstractContextManager):
         funds, fees = FUNDS * len(self.ledger), balance("fees")
         assert balance("cash") == -funds
         assert sum(balances.values()) + balance("shop") + fees == funds
-        return fees
+        return fees - sum(FUNDS - account.funds for account in self.ledger)
 
     def _run(self, number):
         for serial in itertools.count():
             if self._stopping.is_set():
                 return
-            account = AccountRecord(f"customer-{number}-{serial}")
-            name = account.name
+            name = f"customer-{number}-{serial}"
             self._insist("open", account=name)
             self._insist("transfer", source="cash", target=name, cents=FUNDS, key=name)
+            account = AccountRecord(name, self._insist("balance", account=name))
+            assert account.funds in (FUNDS, FUNDS - FUNDS // 100), "version 2 takes a fee"
             self.ledger.append(account)
             while not (account.is_in_doubt or self._stopping.is_set()):
                 self._pay(account, has_key=number % 2 == 0)

@@ -33,17 +33,23 @@ class Faults:
             self._nodes.start(node)
 
     def replace_disk(self, _leader):
-        self._restart(self._rng.choice(self._nodes.members), is_disk_lost=True)
+        # A node that rejoins is no member for a moment. If it is the last one with the first
+        # release, the others may raise the version then, and it could not run any more.
+        old = self._old_members()
+        nodes = [each for each in self._nodes.members if [each] != old]
+        self._restart(self._rng.choice(nodes), is_disk_lost=True)
 
     def add_fourth_member(self, _leader):
         self._nodes.releases[4] = 2
         self._nodes.start(4)
 
     def upgrade_one_node(self, _leader):
-        releases = self._nodes.releases
-        node = self._rng.choice([each for each in releases if releases[each] == 1])
-        releases[node] = 2
+        node = self._rng.choice(self._old_members())
+        self._nodes.releases[node] = 2
         self._restart(node)
+
+    def _old_members(self):
+        return [node for node, release in self._nodes.releases.items() if release == 1]
 
     def _restart(self, node, *, is_disk_lost=False):
         self._nodes.kill(node)

@@ -85,8 +85,9 @@ class BankNodes(contextlib.AbstractContextManager):
 
     def _check_running(self):
         for node, terminal in self._running.items():
-            log = self._directory / f"node-{node}.log"
-            assert terminal.is_running, f"node {node} has ended:\n{log.read_text()[-3000:]}"
+            log = (self._directory / f"node-{node}.log").read_text()
+            assert terminal.is_running, f"node {node} has ended:\n{log[-3000:]}"
+            assert "Traceback" not in log, f"node {node} has failed:\n{log[-3000:]}"
 
     def call(self, node, method, **arguments):
         """Calls the bank by HTTP. Any refusal by the bank is an `AssertionError`."""
