@@ -70,6 +70,23 @@ def test_commands_wait_for_a_snapshot_while_raft_and_queries_go_on(cluster):
     assert cluster.call(leader.id, "count") == 101
 
 
+def test_a_held_command_takes_effect_once_after_a_change_of_leader(cluster):
+    leader = cluster.lead()
+    leader.snapshots_are_stalled = True
+    cluster.take_snapshots(leader.id)
+    waiting = cluster.begin(leader.id, "fill", 1)
+    cluster.run(SECOND // 5)
+    cluster.isolate(leader.id)
+    cluster.run(3 * SECOND)
+    cluster.heal()
+    cluster.run(SECOND)
+    assert not leader.raft.is_leader
+    leader.snapshots_are_stalled = False
+    cluster.run(SECOND)
+    assert waiting.ending is CallEnding.ANSWERED
+    assert [cluster.call(node, "count") for node in (1, 2, 3)] == [101] * 3
+
+
 def test_a_command_right_behind_a_round_of_comparison_waits_for_the_digest(cluster):
     leader = cluster.lead()
     leader.node.comparer.begin_round(cluster.now)

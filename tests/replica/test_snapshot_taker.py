@@ -34,6 +34,17 @@ def test_snapshot_due_by_size():
     assert taker.is_due(1001, 0)
 
 
+@pytest.mark.parametrize(
+    ("large_bytes", "snapshot_bytes", "bound"),
+    [(None, 6000, 1000), (2000, 100, 1000), (2000, 6000, 3000)],
+)
+def test_the_bound_grows_with_a_large_snapshot(large_bytes, snapshot_bytes, bound):
+    taker = SnapshotTaker(msgspec.structs.replace(SETTINGS, large_snapshot_bytes=large_bytes))
+    apply_bytes(taker, 900)
+    assert not taker.is_due(bound, 0, snapshot_bytes=snapshot_bytes)
+    assert taker.is_due(bound + 1, 0, snapshot_bytes=snapshot_bytes)
+
+
 def test_useless_snapshot_is_not_due():
     """The log of a leader without a majority grows, but none of its new entries is applied."""
     taker = SnapshotTaker(SETTINGS)

@@ -7,11 +7,13 @@ from collections.abc import Iterator
 
 from quorate.embedded import forks
 from quorate.embedded.link import NodeLink
+from quorate.embedded.pauses import PauseWatch
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.replica.failures import ApplyError
 from quorate.server.config import ServerConfig
 from quorate.server.life.cycle import LifeCycle
+from quorate.server.process.setup import running_tasks
 from quorate.server.running_node import RunningNode
 
 _log = logging.getLogger("quorate")
@@ -101,7 +103,9 @@ class NodeRunner:
         """Passes the program's calls to a node while it runs."""
         running.driver.after_turn = self.link.after_turn
         self.link.attach(running.node, running.driver.calls_changed)
+        timeout_s = self.config.settings.raft.election_timeout_us / 1e6
         try:
-            yield
+            with running_tasks(PauseWatch(self.config.node, timeout_s).run()):
+                yield
         finally:
             self.link.detach()

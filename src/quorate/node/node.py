@@ -483,9 +483,14 @@ def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Quer
 
 
 def _snapshot_settings(service: Service, settings: NodeSettings) -> SnapshotSettings:
+    """Makes snapshots short and rare if commands have to wait for them."""
+    snapshots = settings.snapshots
     if not service.holds_entries:
-        return settings.snapshots
-    return msgspec.structs.replace(settings.snapshots, pause_us=0)  # commands wait for the end
+        return snapshots
+    large = snapshots.large_snapshot_bytes
+    if large is None and snapshots.max_raft_state == SnapshotSettings().max_raft_state:
+        large = snapshots.max_raft_state
+    return msgspec.structs.replace(snapshots, pause_us=0, large_snapshot_bytes=large)
 
 
 def _data_ids(data_id: str, *, has_joined: bool) -> frozenset[str] | None:

@@ -542,7 +542,9 @@ class Replica(Generic[QueryT, ResultT]):
             # Until the disk has removed what the last snapshot covers, its size triggers nothing.
             size = self.raft_state_bytes if self._raft.log_start_is_durable else 0
             brings_up = self._raft.brings_up_a_follower
-            if self.taker.is_due(size, now, brings_up_a_follower=brings_up):
+            if self.taker.is_due(
+                size, now, brings_up_a_follower=brings_up, snapshot_bytes=self._raft.snapshot_size
+            ):
                 self.taker.begin(self._raft.snapshot_metadata(applied), self.state.snapshot())
         else:
             self.taker.cancel_request()

@@ -81,6 +81,8 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             up, because a new snapshot could leave it behind again. 1 does not wait for followers.
         max_growth_bytes: how much may be applied during a snapshot, plus half of what the snapshot
             has so far. Beyond it, writes wait for the snapshot. A node derives it from its memory.
+        large_snapshot_bytes: a snapshot larger than this raises `max_raft_state` in proportion. A
+            node of a `Replicated` class uses 64 MiB, unless `max_raft_state` is changed.
     """
 
     max_raft_state: int = 64 * 1024 * 1024
@@ -90,6 +92,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
     retry_us: int = 10_000_000
     sending_factor: int = 8
     max_growth_bytes: int | None = None
+    large_snapshot_bytes: int | None = None
 
     @property
     def trailing_bytes(self) -> int:
@@ -118,5 +121,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
                 "part_bytes must be at least 1, pause_us and retry_us not negative; "
                 f"got {self.part_bytes}, {self.pause_us} and {self.retry_us}"
             )
+        if (large := self.large_snapshot_bytes) is not None and large < 1:
+            raise ValueError(f"large_snapshot_bytes must be at least 1, or None; got {large}")
         if self.sending_factor < 1:
             raise ValueError(f"sending_factor must be at least 1; got {self.sending_factor}")

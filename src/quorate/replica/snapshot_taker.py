@@ -102,7 +102,12 @@ class SnapshotTaker:
         )
 
     def is_due(
-        self, raft_state_bytes: int, now: int, *, brings_up_a_follower: bool = False
+        self,
+        raft_state_bytes: int,
+        now: int,
+        *,
+        brings_up_a_follower: bool = False,
+        snapshot_bytes: int = 0,
     ) -> bool:
         """Whether to begin a snapshot now.
 
@@ -110,6 +115,7 @@ class SnapshotTaker:
             raft_state_bytes: how much Raft state the disk holds.
             now: monotonic time in microseconds.
             brings_up_a_follower: see `Raft.brings_up_a_follower`.
+            snapshot_bytes: the size of the newest snapshot.
         """
         if self._walk is not None or self._is_part_pending or now < self._not_before:
             return False
@@ -118,6 +124,9 @@ class SnapshotTaker:
         bound = self._settings.max_raft_state
         factor = self._settings.sending_factor if brings_up_a_follower else 1
         if bound == NEVER or raft_state_bytes <= factor * bound:
+            return False
+        large = self._settings.large_snapshot_bytes
+        if large is not None and raft_state_bytes <= bound * (snapshot_bytes / large):
             return False
         # Entries that are not applied stay in the log, and some of the applied ones too. A snapshot
         # that would free next to nothing is not worth writing.

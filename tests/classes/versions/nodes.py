@@ -11,10 +11,15 @@ from quorate.wire.announcement import COMPARISON
 
 
 class ClassCluster(Cluster):
-    """Takes snapshots only on request, and keeps no log behind them."""
+    """Takes snapshots only on request, and keeps no log behind them.
 
-    def __init__(self, cls, *, compare_period_s=0):
-        self.hosts = dict.fromkeys((1, 2, 3), host_of(cls))
+    Args:
+        cls: the class of all nodes.
+        others: the nodes that begin with another release, by id.
+    """
+
+    def __init__(self, cls, *, others=None, compare_period_s=0):
+        self.hosts = {node: host_of((others or {}).get(node, cls)) for node in (1, 2, 3)}
         super().__init__(
             service=class_service(self.hosts[1]),
             features=(COMPARISON,),
@@ -24,6 +29,7 @@ class ClassCluster(Cluster):
             self.node_settings, compare_period_s=compare_period_s
         )
         for server in self.up:
+            self.service = class_service(self.hosts[server.id])
             self.reboot(server)
         self.lead()
 

@@ -67,6 +67,26 @@ def test_a_member_that_is_down_delays_the_raise(mixed):
     assert mixed.versions == [1, 1]
 
 
+def test_a_new_leader_does_not_count_on_a_member_that_has_not_answered_it(mixed):
+    mixed.install(1, FIRST)
+    mixed.install(3, SECOND_RELEASE)
+    mixed.crash(mixed[3])
+    mixed.install(1, SECOND_RELEASE)
+    for node in (1, 2):  # only node 2 has had a hello of node 3
+        mixed.lead().node.replica.transfer_leadership(node, mixed.now)
+        mixed.run(SECOND)
+        assert (mixed.lead().id, mixed.versions) == (node, [1, 1])
+
+
+@pytest.mark.parametrize("older", [1, 2, 3])
+def test_a_new_cluster_begins_at_the_lowest_version(older):
+    cluster = ClassCluster(SECOND_RELEASE, others={older: FIRST})
+    assert cluster.call(older, "open", "a", 5).balance == 5
+    assert cluster.versions == [1, 1, 1]
+    cluster.install(older, SECOND_RELEASE)
+    assert (cluster.versions, cluster.instance(older).upgrades) == ([2, 2, 2], [2])
+
+
 def test_two_classes_of_one_version_are_not_raised_to(mixed):
     class Bank(SECOND_RELEASE):
         @command(since=2)

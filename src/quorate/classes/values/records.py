@@ -8,7 +8,8 @@ import gc
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial
-from operator import attrgetter
+from itertools import repeat
+from operator import attrgetter, is_
 from typing import Any
 
 import msgspec
@@ -88,8 +89,11 @@ class RecordKind(ValueKind):
         """
         if not self._has_dict:
             return True
-        known = [self.cls, *[getattr(value, name, _UNSET) for name in self._names]]
-        if sorted(map(id, gc.get_referents(value))) == sorted(map(id, known)):
+        known = [*map(getattr, repeat(value), self.fields, repeat(_UNSET)), self.cls]
+        found = gc.get_referents(value)
+        if len(found) == len(known) and all(map(is_, found, known)):  # the usual order; faster
+            return True
+        if sorted(map(id, found)) == sorted(map(id, known)):
             return True
         return vars(value).keys() == self.fields.keys()
 

@@ -40,6 +40,7 @@ _INLINE_PARTS = 64
 _SORTED_AT_ONCE = 1024
 _FILLED_AT_ONCE = 1024
 _END_PIECE = object()
+_SEQUENCES = (tuple, list)
 
 
 class _ObjectNumbers:
@@ -58,7 +59,8 @@ class _ObjectNumbers:
 
     def earlier_number(self, value: object) -> int | None:
         """Returns the number of an object that was met before; else gives it the next one."""
-        number, slot = divmod(id(value) >> 4, 512)
+        address = id(value)
+        number, slot = address >> 13, address >> 4 & 511
         page = self._pages.get(number)
         if page is None:
             page = self._pages[number] = self._EMPTY_PAGE[:]
@@ -135,7 +137,7 @@ class PieceWriter:
             self._tokens.append((_SHAPE, *shape))
         if kind.is_unordered:
             parts = self._sorted(value)  # type: ignore[arg-type]
-        elif isinstance(parts, tuple | list) and self._write_whole(number, parts):
+        elif isinstance(parts, _SEQUENCES) and self._write_whole(number, parts):
             return False
         self._tokens.append((_OPEN, number))
         self._open.append(value)

@@ -1,8 +1,9 @@
 """Sets the version of a replicated class, and raises it once all members have a later one.
 
-The first leader of a cluster declares its own version, and no node submits a command before it has
-applied that entry. So every command is applied under a declaration, against which each node has
-checked its own class (`replica.versions`).
+A new cluster begins at the lowest version among the members that answer. Only a class of that
+version has its exact declaration, so a leader with a later one hands leadership over. No node
+submits a command before it has applied the first declaration. So every command is applied under a
+declaration, against which each node has checked its own class (`replica.versions`).
 
 A later version is declared when every member announces exactly that version and answers the
 leader. Until then any node can go back to the earlier release of its program.
@@ -69,13 +70,27 @@ class ClusterVersion:
         term = raft.current_term
         if self._declared_in_term == term or self._replica.state.last_applied_term < term:
             return  # the log may hold a declaration
+        if present == 0 and (older := self._older_follower()) is not None:
+            self._replica.transfer_leadership(older, now)
+            return
         is_ready = present == 0 or self._do_all_members_agree()
         if is_ready and self._replica.declare(self._own.declaration, now):
             self._declared_in_term = term
 
+    def _older_follower(self) -> NodeId | None:
+        """Returns a voter that is in touch and has an earlier version than this node, if any."""
+        raft, own = self._raft, self._own.announced.version
+        for node, follower in raft.followers.items():
+            is_older = (self.latest_of(node) or own) < own
+            if is_older and follower.is_in_touch and raft.configuration.is_voter(node):
+                return node
+        return None
+
     def _do_all_members_agree(self) -> bool:
-        # A member that does not answer may have gone back since it announced its version.
-        return all(follower.is_in_touch for follower in self._raft.followers.values()) and all(
+        # A member that does not answer may have gone back since it announced its version. A new
+        # leader takes every follower to be in touch at first, so that alone is not enough.
+        followers = self._raft.followers.values()
+        return all(each.is_in_touch and each.match_index > 0 for each in followers) and all(
             self._announced.get(member.id) == self._own.announced
             for member in self._raft.configuration.members
         )
