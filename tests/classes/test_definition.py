@@ -108,6 +108,18 @@ def test_alias_may_be_generic_and_recursive():
     assert prepare(names["Tree"][Item], [Item(), [Item()]]).since == 1
 
 
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs lazy annotations")
+def test_annotation_may_name_a_class_that_is_defined_later():
+    class Early(Replicated):
+        value: Late | None = None  # noqa: F821 - evaluated at the first use
+
+    @dataclass
+    class Late:
+        count: int
+
+    assert Early().value is None
+
+
 def test_call_needs_the_version_of_each_field_that_it_uses():
     assert prepare(Item, Item(1)).since == 1
     assert prepare(Item, Item(note="a")).since == 2
@@ -129,8 +141,9 @@ def test_call_needs_the_version_of_each_field_that_it_uses():
         (dict[str, int], defaultdict(lambda: 0), "Sample.value cannot be stored"),
         (int, field(default_factory=itertools.count().__next__), "initial value .* varies"),
         (Annotated[int, since(3)], 0, r"write `class Sample\(Replicated, version=3\)`"),
+        (Annotated[int, since(2)] | None, None, "around the whole annotation"),
     ],
-    ids=range(12),
+    ids=range(13),
 )
 def test_wrong_attribute_is_refused_at_the_start(hint, default, text):
     with pytest.raises(TypeError, match=text):

@@ -4,6 +4,7 @@
 
 import contextlib
 import errno
+import os
 import sys
 from collections import defaultdict
 from dataclasses import dataclass
@@ -42,19 +43,33 @@ class ClosedError(Exception):
     account: str
 
 
+class MissingError(KeyError, OSError):
+    pass
+
+
+def translate_system_error(_):
+    try:
+        os.close(-1)
+    except OSError as error:
+        raise OSError(error.errno, "translated") from None
+
+
 ACTIONS = {
     "own": lambda _: throw(OverdrawnError("a", missing=Shortfall(5))),
     "slots": lambda _: throw(ClosedError(account="a")),
     "key": lambda _: {}["a"],
     "typing": lambda _: 1 + "a",
     "unicode": lambda _: b"\xff".decode(),
-    "permission": lambda _: throw(PermissionError("not the owner")),
+    "permission": lambda _: throw(PermissionError("ann", "printer")),
+    "file": lambda _: throw(FileNotFoundError(errno.ENOENT, "no such file", "/a")),
+    "two bases": lambda _: throw(MissingError("a")),
     "group": lambda _: throw(ExceptionGroup("two", [KeyError(1), ValueError("a")])),
     "unstorable argument": lambda _: throw(ValueError(print)),
     "exit": lambda _: sys.exit(3),
     "memory": lambda _: throw(MemoryError()),
     "recursion": lambda _: throw(RecursionError()),
-    "disk": lambda _: throw(OSError(errno.ENOSPC, "full")),
+    "disk": lambda _: os.close(-1),
+    "translated": translate_system_error,
     "import": lambda _: __import__("quorate.missing"),
     "large": lambda _: bytes(MAX_RESULT_BYTES),
     "unstorable result": lambda box: box.items.keys(),
@@ -104,7 +119,8 @@ def node():
 
 @pytest.mark.parametrize("method", [Box.run, Box.read])
 @pytest.mark.parametrize(
-    "action", ["own", "slots", "key", "typing", "unicode", "permission", "group"]
+    "action",
+    ["own", "slots", "key", "typing", "unicode", "permission", "file", "two bases", "group"],
 )
 def test_exception_is_raised_in_the_caller_as_it_was(node, method, action):
     with pytest.raises(Exception) as direct:  # noqa: PT011 - it is compared below
@@ -162,6 +178,7 @@ def test_mistake_goes_to_the_caller_and_leaves_a_storable_state(node, action, er
         ("memory", MemoryError),
         ("recursion", RecursionError),
         ("disk", OSError),
+        ("translated", OSError),
         ("import", ImportError),
     ],
 )
@@ -209,6 +226,19 @@ def test_query_cannot_change_the_state(node, action):
 def test_query_adds_no_key_to_a_defaultdict(node):
     assert node.call(Box.read, "missing item") == []
     assert node.instance.items == {}
+    box = Box()
+    assert box.read("missing item") == []
+    assert box.items == {}
+
+
+def test_query_that_changes_a_container_is_reported_and_fails_a_unit_test(node):
+    node.call(Box.put, [1])
+    node.call(Box.read, "clear")
+    assert "the query Box.read has changed the state" in str(node.incidents[0])
+    box = Box()
+    box.put([1])
+    with pytest.raises(RuntimeError, match=r"the query Box\.read has changed the state"):
+        box.read("clear")
 
 
 def test_command_of_a_later_version_is_refused_by_a_release_that_lacks_it(node):
@@ -247,6 +277,9 @@ def test_unit_test_needs_no_node_and_checks_arguments_and_state():
     box, numbers = Box(), [1]
     assert box.put(numbers) == numbers
     assert box.items["a"] is not numbers
+    assert box.read("items")["a"] is not box.items["a"]
+    with pytest.raises(UnstorableError, match=r"the result of Box\.read cannot be stored"):
+        box.read("unstorable result")
     with pytest.raises(TypeError, match=r"numbers\[0\] must be int"):
         box.put(["1"])
     with pytest.raises(TypeError, match=r"Box.items\['a'\]\[1\] must be int"):

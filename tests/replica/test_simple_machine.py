@@ -118,3 +118,20 @@ def test_machine_that_converts_its_own_snapshots_is_not_checked():
     holder.apply(b"")
     copy.restore(*holder.snapshot())
     assert copy.state == holder.state
+
+
+def test_checks_leave_inheritance_as_it_is():
+    class Plain(Notes):
+        pass
+
+    class Echoing(Notes):
+        def apply(self, command):
+            return command
+
+    @dataclass
+    class Mixed(Plain, Echoing):
+        state: object
+
+    assert Mixed([]).apply(b"a") == b"a"
+    with pytest.raises(TypeError, match="type set"):
+        Mixed({1}).apply(b"a")

@@ -30,7 +30,7 @@ class Circumstances:
         date_ms: the stored date (`quorate.replica.calendar`) of the entry, or of the query.
         shift_ms: the shown date minus the stored one.
         random: the generator of the entry, made at its first use.
-        runs: how often this process has run each command, to space out checks of the state.
+        runs: how often this process has run each method, to space out checks of the state.
     """
 
     def __init__(self, definition: ClassDefinition) -> None:

@@ -6,6 +6,7 @@ import inspect
 import typing
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from itertools import islice
 from typing import Any, ClassVar, NamedTuple
 
 from quorate.classes.errors import UnstorableError
@@ -16,6 +17,9 @@ from quorate.classes.values.checking import check_value, describe_mismatch
 from quorate.classes.values.codec import ValueCodec
 from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
+
+SMALL_STATE_PIECES = 2
+"""A state of more pieces than this is too large to be checked between two calls."""
 
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
@@ -225,6 +229,11 @@ class ClassDefinition:
                 self._catalog.kind_of(type(value))
         except UnstorableError as error:
             raise UnstorableError(f"{place} cannot be stored, because it is {error}") from None
+
+    def encode_if_small(self, instance: object) -> list[bytes] | None:
+        """Returns the pieces of the state; None if it is large. May raise `UnstorableError`."""
+        pieces = list(islice(self.codec.pieces(instance), SMALL_STATE_PIECES + 1))
+        return pieces if len(pieces) <= SMALL_STATE_PIECES else None
 
     def check_state(self, instance: object) -> None:
         """Raises `TypeError` for a value that contradicts its annotation or cannot be stored.

@@ -3,12 +3,13 @@
 A reply is part of the replicated state, and nodes compare their replies. So it holds only what is
 equal on all nodes, also during an upgrade of the program or of Python: the names of the class, the
 arguments and the attributes. The traceback and the interpreter's own wording stay on the node. The
-caller's node has executed the command too, and adds them.
+caller's node adds them once it has executed the command too.
 """
 
 import contextlib
 import dis
 import inspect
+import sys
 from traceback import StackSummary, walk_tb
 from types import TracebackType
 from typing import Any, NamedTuple
@@ -28,13 +29,36 @@ _RAISE = dis.opmap["RAISE_VARARGS"]
 def is_local(error: BaseException) -> bool:
     """Whether other nodes may not have got this error, so that this node has to stop.
 
-    An OSError without a number is the program's own, such as `PermissionError("not the owner")`.
+    An OSError comes from the system if it has a number, unless the program has made it up, as in
+    `raise FileNotFoundError(ENOENT, "no such job")` or `raise PermissionError(user, job)`.
     """
     if isinstance(error, BaseExceptionGroup):
         return any(map(is_local, error.exceptions))
     if isinstance(error, OSError):
-        return error.errno is not None
+        return isinstance(error.errno, int) and not _is_made_up(error)
     return isinstance(error, _LOCAL_ERRORS) or not isinstance(error, Exception | SystemExit)
+
+
+def _is_made_up(error: OSError) -> bool:
+    """Whether the program has raised it, and not to pass on an error of the system."""
+    last = _innermost(error)
+    if last is None:  # a member of a group that was never raised by itself
+        return True
+    package = last.tb_frame.f_globals.get("__name__", "").partition(".")[0]
+    if package in sys.stdlib_module_names or not _is_raise_statement(last):
+        return False
+    return error.__context__ is None or not is_local(error.__context__)
+
+
+def _innermost(error: BaseException) -> TracebackType | None:
+    last = error.__traceback__
+    while last is not None and last.tb_next is not None:
+        last = last.tb_next
+    return last
+
+
+def _is_raise_statement(place: TracebackType) -> bool:
+    return place.tb_frame.f_code.co_code[place.tb_lasti] == _RAISE
 
 
 class StoredException(NamedTuple):
@@ -82,12 +106,8 @@ def _has_python_wording(error: BaseException) -> bool:
     """Whether the only argument is a text that no `raise` statement has chosen."""
     if isinstance(error, KeyError):  # its argument is the key
         return False
-    last: TracebackType | None = error.__traceback__
-    if last is None or [type(argument) for argument in error.args] != [str]:
-        return False
-    while last.tb_next is not None:
-        last = last.tb_next
-    return last.tb_frame.f_code.co_code[last.tb_lasti] != _RAISE
+    last, types = _innermost(error), [type(argument) for argument in error.args]
+    return last is not None and types == [str] and not _is_raise_statement(last)
 
 
 def store_exception(error: BaseException, codec: ValueCodec, version: int) -> StoredException:
@@ -117,6 +137,8 @@ def _attributes(error: BaseException) -> dict[str, Any]:
         for name, member in vars(cls).items()
         if inspect.ismemberdescriptor(member) and hasattr(error, name)
     ]
+    if isinstance(error, OSError):  # `args` lacks these
+        slots += [name for name in ("filename", "filename2") if getattr(error, name) is not None]
     return vars(error) | {name: getattr(error, name) for name in slots}
 
 
@@ -139,8 +161,9 @@ def rebuild_exception(
     if origin is not None and origin.wording is not None:
         args = [origin.wording]
     cls = _find_class(stored.classes) if origin is None else origin.cls
-    built_in = next(base for base in cls.__mro__ if base.__module__ == "builtins")
-    assert issubclass(built_in, BaseException)
+    built_in: Any = cls
+    while built_in.__module__ != "builtins":
+        built_in = built_in.__base__  # of several bases, the one that gives the layout
     error = built_in.__new__(cls, *args)
     with contextlib.suppress(TypeError):  # the user's class may have replaced `args`
         built_in.__init__(error, *args)  # sets such fields as `UnicodeError.reason`

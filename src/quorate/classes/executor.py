@@ -1,8 +1,5 @@
 """Runs the commands, timers and queries of one replicated object."""
 
-from collections import defaultdict
-from contextlib import nullcontext
-from itertools import islice
 from typing import Any
 
 from quorate.classes.calls import Invocation, decode_call
@@ -11,6 +8,7 @@ from quorate.classes.definition import Arguments
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.exceptions import is_local
 from quorate.classes.host import ClassHost, Incident
+from quorate.classes.queries import ChangeWatch
 from quorate.classes.replicated import Replicated, attach
 from quorate.classes.replies import limited, refusal
 from quorate.classes.timers import TimerTable
@@ -19,8 +17,6 @@ from quorate.slices import pause_point
 
 TIMERS_PER_ENTRY = 256
 """How many timers fire with one entry. The leader appends further entries while more are due."""
-AUDITED_PIECES = 2
-"""A state of more pieces than this is too large to be checked between two commands."""
 
 
 class Executor:
@@ -143,13 +139,15 @@ class Executor:
         nodes count their runs from their own start, so the outcome must not affect the state.
         """
         try:
-            pieces = self._definition.codec.pieces(self.instance)
-            if next(islice(pieces, AUDITED_PIECES, None), None) is None:
+            if self._definition.encode_if_small(self.instance) is not None:
                 self._definition.check_state(self.instance)
         except Exception as error:  # noqa: BLE001 - a check runs methods of the user's values
-            if str(error) != self._last_mistake:
-                self._last_mistake = str(error)
-                self._host.report(Incident("state", name, error))
+            self._report_state(name, error)
+
+    def _report_state(self, name: str, error: Exception) -> None:
+        if str(error) != self._last_mistake:
+            self._last_mistake = str(error)
+            self._host.report(Incident("state", name, error))
 
     # ------------------------------------------------------------------ queries
 
@@ -170,16 +168,12 @@ class Executor:
             circumstances.date_ms = entry_date_ms
 
     def _answer(self, invocation: Invocation) -> bytes:
-        """Runs a query, and removes the keys that it has added to defaultdicts by reading them."""
-        attributes = vars(self.instance).values()
-        sizes = [(value, len(value)) for value in attributes if type(value) is defaultdict]
-        method = getattr(self.instance, invocation.name)
-        around, version = self._host.around, self.circumstances.version
-        with nullcontext() if around is None else around(self.instance, invocation):
-            try:
-                result = method(*invocation.args, **invocation.kwargs)
-                return self._host.replies.of_result(invocation.name, result, version)
-            finally:
-                for mapping, size in sizes:
-                    while len(mapping) > size:
-                        mapping.popitem()
+        name = invocation.name
+        runs = self.circumstances.runs[name] = self.circumstances.runs[name] + 1
+        watch = ChangeWatch(self._definition, self.instance) if runs.bit_count() == 1 else None
+        try:
+            result = self._run(invocation)
+            return self._host.replies.of_result(name, result, self.circumstances.version)
+        finally:
+            if watch is not None and (error := watch.error_after(name)):
+                self._report_state(name, error)

@@ -1,15 +1,17 @@
 """The base of a user's replicated class."""
 
 import inspect
+import sys
 from collections import deque
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from quorate.classes.context import Circumstances, CommandContext
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.marks import MethodMark, check_version, mark_of
+from quorate.classes.queries import ChangeWatch, run_query
 
 CHECKED_RUNS = 64
-"""A unit test checks the state after this many runs of a command, then at each power of two."""
+"""A unit test checks the state after this many runs of a method, then at each power of two."""
 
 _RESERVED = ("context", "version")
 _MUTABLE = (list, dict, set, deque, bytearray)
@@ -103,28 +105,55 @@ class Replicated:
     ) -> object:
         """Runs a marked method, whether a node, a test or another method has called it."""
         circumstances, name = self._circumstances, mark.function.__name__
-        outer_query = circumstances.running_query
         if mark.since > circumstances.version:
             circumstances.require_version(name, mark.since)
-        if mark.is_command and outer_query is not None:
+        if mark.is_command and circumstances.running_query is not None:
             circumstances.require_command(f"call the command {name}")
-        is_unit_test = not circumstances.is_replica and circumstances.depth == 0
-        if is_unit_test and name in circumstances.definition.methods:
-            encoded = circumstances.definition.methods[name].encode(args, kwargs)
-            args, kwargs = circumstances.definition.decode(encoded)
-        if not mark.is_command and circumstances.depth == 0:
-            circumstances.running_query = name
-        circumstances.depth += 1
-        try:
-            result = mark.function(self, *args, **kwargs)
-        finally:
-            circumstances.depth -= 1
-            circumstances.running_query = outer_query
-        if is_unit_test and mark.is_command:
-            runs = circumstances.runs[name] = circumstances.runs[name] + 1
-            if runs <= CHECKED_RUNS or runs.bit_count() == 1:
-                circumstances.definition.check_state(self)
-        return result
+        if circumstances.is_replica or circumstances.depth:
+            return _run(self, circumstances, mark, args, kwargs)
+        return _run_in_unit_test(self, circumstances, mark, args, kwargs)
+
+
+def _run(
+    instance: Replicated,
+    circumstances: Circumstances,
+    mark: MethodMark,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+) -> object:
+    outer_query = circumstances.running_query
+    circumstances.depth += 1
+    try:
+        if mark.is_command or circumstances.depth > 1:  # a command may call a query
+            return mark.function(instance, *args, **kwargs)
+        circumstances.running_query = mark.function.__name__
+        return run_query(mark.function, instance, args, kwargs)
+    finally:
+        circumstances.depth -= 1
+        circumstances.running_query = outer_query
+
+
+def _run_in_unit_test(
+    instance: Replicated,
+    circumstances: Circumstances,
+    mark: MethodMark,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+) -> object:
+    """Copies arguments and result as a node does, and raises the mistakes that a node logs."""
+    definition, name = circumstances.definition, mark.function.__name__
+    if name in definition.methods:
+        args, kwargs = definition.decode(definition.methods[name].encode(args, kwargs))
+    runs = circumstances.runs[name] = circumstances.runs[name] + 1
+    is_checked = runs <= CHECKED_RUNS or runs.bit_count() == 1
+    watch = ChangeWatch(definition, instance) if is_checked and not mark.is_command else None
+    result = _run(instance, circumstances, mark, args, kwargs)
+    if watch is not None and (error := watch.error_after(name)):
+        raise error
+    if is_checked and mark.is_command:
+        definition.check_state(instance)
+    codec = definition.reply_codec
+    return codec.decode(codec.encode(result, f"the result of {definition.name}.{name}"))
 
 
 def definition_of(cls: type[Replicated]) -> ClassDefinition:
@@ -143,9 +172,9 @@ def attach(instance: Replicated, circumstances: Circumstances) -> None:
 
 def _check_members(cls: type) -> None:
     """Refuses the mistakes that can be seen before the annotations are evaluated."""
-    annotated = {name for base in cls.__mro__ for name in inspect.get_annotations(base)}
+    annotated = {name for base in cls.__mro__ for name in _annotated_names(base)}
     for name in _RESERVED:
-        if name in vars(cls) or name in inspect.get_annotations(cls):
+        if name in vars(cls) or name in _annotated_names(cls):
             raise TypeError(f"{cls.__name__}.{name} is a name that Replicated uses: choose another")
     for name, member in vars(cls).items():
         place, mark = f"{cls.__name__}.{name}", mark_of(member)
@@ -161,6 +190,15 @@ def _check_members(cls: type) -> None:
             if inherited and (mark is None or mark.is_command != inherited.is_command):
                 decorator = "@command" if inherited.is_command else "@query"
                 raise TypeError(f"{place} overrides a method of {base.__name__}: add {decorator}")
+
+
+def _annotated_names(cls: type) -> set[str]:
+    """Works while the annotations still have names that are not defined."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format, get_annotations  # noqa: PLC0415 - new in 3.14
+
+        return set(get_annotations(cls, format=Format.FORWARDREF))
+    return set(inspect.get_annotations(cls))
 
 
 def _wrapped_by(member: object) -> object:

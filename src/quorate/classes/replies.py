@@ -52,6 +52,10 @@ class ReplyCodec:
             self._origins.popitem(last=False)
         return reply
 
+    def lacks_origin(self, reply: bytes) -> bool:
+        """Whether the reply is an exception that this node has not seen being raised."""
+        return reply[:1] == _EXCEPTION and hash(reply) not in self._origins
+
     def result_of(self, reply: bytes) -> Any:  # noqa: ANN401 - the caller knows the type
         """Returns a new copy of the result, or raises the exception."""
         tag, body = reply[:1], reply[1:]

@@ -38,21 +38,22 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
 
     def __init_subclass__(cls, **options: object) -> None:
         super().__init_subclass__(**options)
-        for name in ("__init__", "apply") if cls.__is_checked() else ():
-            method = getattr(cls, name)
+        for name in ("__init__", "apply"):
+            method = vars(cls).get(name)  # a copy of an inherited one would hide those of mixins
             if inspect.isfunction(method):
-                setattr(cls, name, cls.__followed_by_check(method))
+                setattr(cls, name, cls.__followed_by_check(name, method))
 
     @classmethod
     def __is_checked(cls) -> bool:
         return cls.snapshot is SimpleMachine.snapshot and cls.restore is SimpleMachine.restore
 
-    @classmethod
-    def __followed_by_check(cls, method: Callable[..., Any]) -> Callable[..., Any]:
+    @staticmethod
+    def __followed_by_check(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
         def checked(self: "SimpleMachine[Any, Any]", /, *args: object, **kwargs: object) -> object:
             result = method(self, *args, **kwargs)
-            if type(self) is cls:  # else the method of a subclass has called this one, and goes on
+            # If a subclass overrides the method, the state is complete only after the override.
+            if getattr(type(self), name) is checked and self.__is_checked():
                 self.__check.check_sample(getattr(self, "state", None))
             return result
 

@@ -150,18 +150,19 @@ class TypeCatalog:
 
     # ------------------------------------------------------------------ annotations
 
-    def declare(self, name: str, hint: object, default: Default, place: str) -> DeclaredField:
+    def declare(self, name: str, hint: Any, default: Default, place: str) -> DeclaredField:
         """Reads the annotation of a field, and makes the classes in it storable.
 
         Raises:
             TypeError: the annotation allows values that cannot be stored.
         """
-        marks = [mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, AddedIn)]
+        marks = _marks_of(hint)
         version = marks[-1].version if marks else 1
         if version > 1 and default is None:
             raise TypeError(f"{place} is added in version {version}, so it needs a default")
+        unmarked = hint.__origin__ if marks else hint
         try:
-            return DeclaredField(name, self._read(hint), default, version)
+            return DeclaredField(name, self._read(unmarked), default, version)
         except TypeError as error:
             raise TypeError(f"{place}: {error}") from None
 
@@ -180,7 +181,7 @@ class TypeCatalog:
         if type(origin).__name__ == "TypeAliasType":  # the `type` statement of Python 3.12
             return self._read_alias(origin, arguments)
         if origin in _WRAPPERS:
-            return self._read(arguments[0])
+            return self._read(_unwrapped(hint))
         if origin in (typing.Union, types.UnionType):
             return UnionAnnotation([self._read(argument) for argument in arguments])
         if origin is Literal:
@@ -260,6 +261,16 @@ def hints_of(owner: type | Callable[..., Any]) -> dict[str, Any]:
             f"an annotation of {owner.__qualname__} cannot be evaluated ({error}): define or "
             "import the name at the top level of its module, outside `if TYPE_CHECKING`"
         ) from None
+
+
+def _marks_of(hint: object) -> list[AddedIn]:
+    return [mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, AddedIn)]
+
+
+def _unwrapped(hint: object) -> object:
+    if _marks_of(hint):
+        raise TypeError("put `since` around the whole annotation: Annotated[int | None, since(2)]")
+    return typing.get_args(hint)[0]
 
 
 def _heirs(base: type) -> list[type]:
