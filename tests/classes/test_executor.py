@@ -43,6 +43,11 @@ class ClosedError(Exception):
     account: str
 
 
+@dataclass
+class UsageError(Exception):
+    args: int = 0
+
+
 class MissingError(KeyError, OSError):
     pass
 
@@ -62,6 +67,7 @@ ACTIONS = {
     "unicode": lambda _: b"\xff".decode(),
     "permission": lambda _: throw(PermissionError("ann", "printer")),
     "file": lambda _: throw(FileNotFoundError(errno.ENOENT, "no such file", "/a")),
+    "field args": lambda _: throw(UsageError(2)),
     "two bases": lambda _: throw(MissingError("a")),
     "group": lambda _: throw(ExceptionGroup("two", [KeyError(1), ValueError("a")])),
     "unstorable argument": lambda _: throw(ValueError(print)),
@@ -120,7 +126,18 @@ def node():
 @pytest.mark.parametrize("method", [Box.run, Box.read])
 @pytest.mark.parametrize(
     "action",
-    ["own", "slots", "key", "typing", "unicode", "permission", "file", "two bases", "group"],
+    [
+        "own",
+        "slots",
+        "key",
+        "typing",
+        "unicode",
+        "permission",
+        "file",
+        "field args",
+        "two bases",
+        "group",
+    ],
 )
 def test_exception_is_raised_in_the_caller_as_it_was(node, method, action):
     with pytest.raises(Exception) as direct:  # noqa: PT011 - it is compared below

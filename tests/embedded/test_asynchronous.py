@@ -31,6 +31,10 @@ def test_calls_wait_for_a_majority_and_keep_their_order(make, new_loop):
             async with make(AsyncEmbeddedNode, 2, size=2) as two:
                 assert await calls == [1, 1, 2]
                 assert await two.call(Shelf.take) == "b"
+                await one.call(Shelf.take)
+                follower = two if one.is_leader else one
+                with pytest.raises(IndexError, match=r"(?s)pop from empty list.*in take"):
+                    await follower.call(Shelf.take)
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(main())

@@ -39,6 +39,13 @@ def test_threads_share_a_node_which_starts_again(make):
         assert node.status().leader == 1
 
 
+def test_exception_on_a_follower_has_its_text_and_place(make):
+    with make(EmbeddedNode, 1, size=2) as one, make(EmbeddedNode, 2, size=2) as two:
+        follower = two if one.wait_for_leader() == 1 else one
+        with pytest.raises(IndexError, match=r"(?s)pop from empty list.*in take"):
+            follower.call(Shelf.take)
+
+
 def test_calls_without_a_leader_end_at_a_timeout_ctrl_c_or_the_stop(make):
     def interrupt(*_):
         raise KeyboardInterrupt

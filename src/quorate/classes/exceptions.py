@@ -23,6 +23,7 @@ MAX_FRAMES = 8
 """How many of the innermost frames the note of an exception shows."""
 
 _LOCAL_ERRORS = (MemoryError, RecursionError, ImportError, SystemError)
+_ARGS = vars(BaseException)["args"]  # a subclass may have a field or property of this name
 _RAISE = dis.opmap["RAISE_VARARGS"]
 
 
@@ -98,7 +99,7 @@ def origin_of(error: BaseException) -> ExceptionOrigin:
         for frame, line in walk_tb(error.__traceback__)
         if not frame.f_globals.get("__name__", "").startswith("quorate.classes.")
     ]
-    wording = error.args[0] if _has_python_wording(error) else None
+    wording = _ARGS.__get__(error)[0] if _has_python_wording(error) else None
     return ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:])
 
 
@@ -106,7 +107,7 @@ def _has_python_wording(error: BaseException) -> bool:
     """Whether the only argument is a text that no `raise` statement has chosen."""
     if isinstance(error, KeyError):  # its argument is the key
         return False
-    last, types = _innermost(error), [type(argument) for argument in error.args]
+    last, types = _innermost(error), [type(argument) for argument in _ARGS.__get__(error)]
     return last is not None and types == [str] and not _is_raise_statement(last)
 
 
@@ -119,7 +120,7 @@ def store_exception(error: BaseException, codec: ValueCodec, version: int) -> St
         except UnstorableError:
             return codec.encode(f"<{type_name(type(value))}, which cannot be stored>")
 
-    args, members = error.args, []
+    args, members = _ARGS.__get__(error), []
     if isinstance(error, BaseExceptionGroup):
         args = (error.message,)
         members = [store_exception(member, codec, version) for member in error.exceptions]
@@ -164,10 +165,14 @@ def rebuild_exception(
     built_in: Any = cls
     while built_in.__module__ != "builtins":
         built_in = built_in.__base__  # of several bases, the one that gives the layout
-    error = built_in.__new__(cls, *args)
+    try:
+        error = built_in.__new__(cls, *args)
+    except TypeError:  # only its extension module can make it, as with pydantic's errors
+        args = [type_name(cls), *args]
+        error = built_in(*args)
     with contextlib.suppress(TypeError):  # the user's class may have replaced `args`
         built_in.__init__(error, *args)  # sets such fields as `UnicodeError.reason`
-    object.__setattr__(error, "args", tuple(args))
+    _ARGS.__set__(error, tuple(args))
     for name, value in stored.attributes.items():
         object.__setattr__(error, name, codec.decode(value))
     assert isinstance(error, Exception)

@@ -3,10 +3,11 @@
 import asyncio
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
 from quorate.classes.replicated import Replicated
-from quorate.client.core.errors import UnavailableError
+from quorate.client.core.errors import ClerkError, UnavailableError
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
@@ -100,6 +101,10 @@ class AsyncNodeHandle(Generic[ClassT_co]):
         if since > self._calls.version:
             await self._require_version(name, since, deadline)
         await self._link.run(call, name, deadline=deadline)
+        if self._calls.needs_own_run(call):
+            with suppress(ClerkError):  # the outcome is known without it
+                asked = LocalCall(query=VersionQuery())
+                await self._link.run(asked, f"the traceback of {name}", deadline=deadline)
         result: ResultT = self._calls.result_of(call)
         return result
 

@@ -59,6 +59,14 @@ class ClassCalls:
                 f"class, and version {version} is in force until every member runs a later one"
             )
 
+    def needs_own_run(self, call: LocalCall) -> bool:
+        """Whether the reply is an exception of a command that this node has yet to execute.
+
+        The leader's reply lacks the traceback and Python's own wording, which this node adds from
+        its own run. After any query it has had that run.
+        """
+        return self._host.replies.lacks_origin(call.result)
+
     def result_of(self, call: LocalCall) -> Any:  # noqa: ANN401 - typed by the handle
         """Returns the result of an answered call, or raises the exception of its method."""
         return self._host.result_of(call.result)

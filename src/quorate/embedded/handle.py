@@ -3,9 +3,11 @@
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Concatenate, Final, Generic
 
+from quorate.client.core.errors import ClerkError
 from quorate.embedded.async_handle import (
     AsyncNodeHandle,
     ClassT_co,
@@ -74,6 +76,9 @@ class NodeHandle(Generic[ClassT_co]):
             self._run(asked, name, deadline)
             self._calls.check_version(name, since=since, version=asked.result)
         self._run(call, name, deadline)
+        if self._calls.needs_own_run(call):
+            with suppress(ClerkError):  # the outcome is known without it
+                self._run(LocalCall(query=VersionQuery()), f"the traceback of {name}", deadline)
         result: ResultT = self._calls.result_of(call)
         return result
 
