@@ -139,10 +139,11 @@ async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:
             return
         leads_itself = former.silent_ms is None
         if answers or leads_itself or was_heard_between(new.id, before, status):
+            option = "node=" if new.is_embedded else "--id"
             raise CommandFailure(
                 f"member {new.id} is running at {former.client_address} with other data. To "
                 "replace it, stop it first, or use --force. If the id is wrong, start the node at "
-                f"{new.client_address} with another --id and an empty data directory"
+                f"{new.client_address} with another {option} and an empty data directory"
             )
         before = status
         status = await leader.status_after_pause(

@@ -126,18 +126,14 @@ def check_identity(config: ServerConfig, identity: Identity) -> None:
 
 
 def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
-    if identity.machine and not config.is_embedded:
+    machine = identity.machine_name
+    if machine and not config.is_embedded:
         raise StartError(
-            f"{config.data_dir} holds the state of {identity.machine}, and no keys: start the "
-            "program that it belongs to, or give this server a directory of its own"
+            f"{config.data_dir} holds the state of {machine}, and no keys: start the program that "
+            "it belongs to, or give this server a directory of its own"
         )
-    # Embedded nodes found a cluster without client addresses, and mark a directory before they run.
-    is_of_server = (
-        any(member.client_address for member in identity.members)
-        if identity.members
-        else identity.boot > 0
-    )
-    if config.is_embedded and is_of_server and not identity.machine:
+    # The directory of a joining node has no members, and is marked just before its first run.
+    if config.is_embedded and not machine and (identity.members or identity.boot > 0):
         raise WrongDirectoryError(
             f"{config.data_dir} belongs to a key/value server: give this node its own directory"
         )

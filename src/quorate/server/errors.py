@@ -9,7 +9,7 @@ class ClusterExistsError(StartError):
     """The node has no data and was to found a cluster, but that cluster exists already.
 
     Attributes:
-        servers: the client addresses of members that have said so.
+        servers: the client addresses of the members that were asked.
     """
 
     def __init__(self, text: str, servers: tuple[str, ...]) -> None:

@@ -26,7 +26,7 @@ from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.peer_links import PeerLinks
 from quorate.storage.disk import Disk
-from quorate.storage.identity import load_identity, save_identity
+from quorate.storage.identity import UNNAMED_MACHINE, load_identity, save_identity
 from quorate.storage.store import Store
 from quorate.wire.announcement import COMPARISON, FEATURES
 from quorate.wire.peer_hello import Hello
@@ -63,7 +63,7 @@ def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls 
     if tls is not None:
         tls.set_cluster(identity.cluster_id)
     if config.is_embedded and not identity.machine:
-        name = "a `ReplicatedMachine`" if service.announced is None else service.announced.name
+        name = UNNAMED_MACHINE if service.announced is None else service.announced.name
         save_identity(disk, msgspec.structs.replace(identity, machine=name))
     return Store.open(disk, segment_size=config.segment_size)
 
@@ -112,6 +112,8 @@ class RunningNode:
             )
             threads.callback(self._snapshots.close)
             self.node = self._new_node(process, rng)
+            if config.is_embedded and config.rejoins:
+                self.node.founding.waits_alone = len(store.identity.members) == 1
             self.node.meter.disk.measure_snapshot_wait_ms = self._snapshots.measure_wait_ms
             self.links = PeerLinks(
                 self._hello(),

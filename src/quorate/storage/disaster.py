@@ -114,7 +114,7 @@ def make_new_cluster(disk: Disk, *, cluster_id: str, member: Member, data: bytes
             members=(member,),
             boot=identity.boot,
             foundation=foundation,
-            machine=identity.machine,
+            machine=identity.machine_name or msgspec.UNSET,
             origin=new_origin(
                 {member.id: member.data_id}, identity.origin.lineage(identity.cluster_id)
             ),

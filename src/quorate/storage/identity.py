@@ -20,6 +20,8 @@ from quorate.storage.errors import CorruptionError, NoDataError, UnsupportedForm
 FORMAT_VERSION = 1
 """The version of the file's format."""
 FILE_NAME = "identity.json"
+UNNAMED_MACHINE = "a `ReplicatedMachine`"
+"""The `Identity.machine` of a state machine that is not a `Replicated` class."""
 
 
 class Foundation(msgspec.Struct, frozen=True, kw_only=True):
@@ -73,6 +75,15 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     is_outdated: bool = False
     format_version: int = FORMAT_VERSION
     machine: str | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def machine_name(self) -> str:
+        """Names the class or state machine of a program; empty for the key/value table."""
+        if self.machine:
+            return self.machine
+        # Release 0.2.0 did not write `machine`. But only servers found with client addresses.
+        is_embedded = self.members and not any(member.client_address for member in self.members)
+        return UNNAMED_MACHINE if is_embedded else ""
 
     def with_peer(self, node: NodeId, data_id: str) -> "Identity":
         """A copy with a new `data_id` of a peer; the identity itself if that is known already."""

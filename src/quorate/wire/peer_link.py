@@ -265,7 +265,8 @@ class PeerConnection:
         expected = self._missing_magic[: len(data)]
         if not data.startswith(expected):
             if data.startswith(TLS_FIRST_BYTE):
-                raise FrameError("it uses TLS, and this node has no certificate (--tls-dir)")
+                option = "tls=" if self._mine.is_embedded else "--tls-dir"
+                raise FrameError(f"it uses TLS, and this node has no certificate ({option})")
             if b"AUTH" in data[:32].upper():  # a password must not reach the log
                 raise FrameError("not a quorate server, it sent the login of a client")
             raise FrameError(f"not a quorate server, it sent {data[:32]!r}")

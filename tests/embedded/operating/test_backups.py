@@ -69,3 +69,11 @@ def test_the_directory_of_a_server_is_refused(fleet):
         Store.initialize(disk, cluster_id="machine", node=NodeId(1), data_id="a", members=members)
     with pytest.raises(ValueError, match="belongs to a key/value server"):
         fleet.start(1, size=1)
+
+
+def test_a_directory_of_release_0_2_is_not_taken_for_keys(fleet):
+    directory, members = fleet.directory / "1", (Member(NodeId(1), fleet.peers[1]),)
+    with DirectoryDisk(directory, create=True) as disk:
+        Store.initialize(disk, cluster_id="machine", node=NodeId(1), data_id="a", members=members)
+    assert b"the state of a `ReplicatedMachine`" in quorate("verify", directory).stdout
+    assert b"has no keys" in quorate("export", "--from", directory, "-").stderr

@@ -4,6 +4,7 @@ import pytest
 from tests.embedded.shelf import Shelf
 
 from quorate import NodeStoppedError
+from quorate.server.errors import StartError
 
 pytestmark = pytest.mark.long
 
@@ -13,6 +14,22 @@ def test_the_same_program_on_an_empty_directory_rejoins(fleet):
     fleet.wipe(1)
     assert fleet.start(1).call(Shelf.put, "second") == 2
     fleet.wait_for_voters(1, 2, 3)
+
+
+def test_the_founder_of_a_cluster_that_has_grown_rejoins(fleet):
+    fleet.start(1, size=1).call(Shelf.put, "first")
+    for node in (2, 3):
+        fleet.start(node, join=[fleet.admins[1]])
+    fleet.wait_for_voters(1, 2, 3)
+    fleet.wipe(1)
+    assert fleet.start(1, size=1).call(Shelf.count) == 1
+
+
+def test_a_node_that_was_about_to_join_founds_no_cluster(fleet):
+    fleet.start(1, size=1, join=[fleet.admins[2]])
+    fleet.stop(1)
+    with pytest.raises(StartError, match="give join="):
+        fleet.start(1, size=1)
 
 
 def test_a_lost_disk_without_the_port_is_an_error_whose_advice_works(fleet):

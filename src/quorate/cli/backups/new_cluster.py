@@ -78,7 +78,7 @@ def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None
 
 def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> list[str]:
     """Returns lines that say how to start the node on this disk, and how other nodes join it."""
-    if load_identity(disk).machine:
+    if load_identity(disk).machine_name:
         return _next_steps_of_program(cluster_id, member, data_dir)
     client, peer, directory = member.client_address, member.peer_address, shlex.quote(str(data_dir))
     start = (

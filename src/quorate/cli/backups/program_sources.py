@@ -38,8 +38,8 @@ class ProgramState:
     def describe(self) -> str:
         size = format_bytes(sum(file.size for file in self.files.values()))
         return (
-            f"data: the state of {self.identity.machine} at level {self.level}, in files of "
-            f"{size}. Their checksums are right; only its program can read it"
+            f"data: the state of {self.identity.machine_name} at level {self.level}, in files "
+            f"of {size}. Their checksums are right; only its program can read it"
         )
 
 

@@ -124,7 +124,7 @@ def recover(
             survivor = examine_survivor(disk, NodeId(node), cluster_id=cluster_id, member=member)
             history = NewHistory(wall_clock_ms(), least_token or 0)
             level, date_ms = NodeData(disk).level_and_date()
-            if not survivor.identity.machine:
+            if not survivor.identity.machine_name:
                 # Only a replay, which may fail, would give the last token. Tokens follow the date.
                 check_tokens(history, level=level, last_token=date_ms * 1000)
             elif least_token:
@@ -151,8 +151,8 @@ def recover(
 def _show(survivor: Survivor) -> None:
     identity = survivor.identity
     click.echo(f"node {identity.node} of cluster {identity.cluster_id}, data {identity.data_id}")
-    if identity.machine:
-        click.echo(f"the state of {identity.machine}, of an embedded node")
+    if identity.machine_name:
+        click.echo(f"the state of {identity.machine_name}, of an embedded node")
     click.echo(f"last entry: term {survivor.last_term}, index {survivor.last_index}")
     for warning in survivor.warnings:
         click.echo(f"warning: {warning}")

@@ -193,7 +193,7 @@ def origin_of(source: Source) -> Origin:
 
 def machine_of_source(source: Source) -> str:
     """Names the class or state machine of a program; empty if the source has keys."""
-    return "" if isinstance(source, ArchiveReader) else source.identity.machine or ""
+    return "" if isinstance(source, ArchiveReader) else source.identity.machine_name
 
 
 def check_has_keys(source: Source) -> None:

@@ -68,12 +68,15 @@ class Founding:
 
     Attributes:
         origin: the origin chosen so far; read-only.
+        waits_alone: makes the only first member of a cluster wait for the time limit. The cluster
+            may exist and have grown, and its other members then connect to this node.
     """
 
     def __init__(
         self, identity: Identity, replica: Replica[Query, Reply], level: ClusterLevel
     ) -> None:
         self.origin = identity.origin
+        self.waits_alone = False
         self._identity = identity
         self._replica = replica
         self._raft = replica.raft
@@ -193,7 +196,7 @@ class Founding:
             return self._origin_of_data(answers)
         # An origin without this node was taken from a member with data, before a restart.
         may_omit = self._has_waited and (self.origin == NO_ORIGIN or self._names_me(self.origin))
-        if self.silent_members(now) and not may_omit:
+        if (self.silent_members(now) or self.waits_alone) and not may_omit:
             return self.origin
         agreed = (self.origin, *(hello.origin for hello in answers.values()))
         viable = [origin for origin in agreed if self._is_viable(origin, answers)]

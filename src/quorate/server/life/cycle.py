@@ -41,6 +41,7 @@ from quorate.server.life.upkeep import Upkeep
 from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.member_inquiry import inquire_when_needed
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.peer_links import LONGEST_BACKOFF_S
 from quorate.server.ports.spool import SpoolSpace
 from quorate.server.ports.unix_socket import UnixListener
 from quorate.server.process.environment import REAL_ENVIRONMENT, ServerEnvironment
@@ -53,6 +54,9 @@ from quorate.server.running_node import RunningNode, initialize_store, open_stor
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
+
+_PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
+"""Within this time, each running member of a cluster that has grown connects to its founder."""
 
 log = logging.getLogger("quorate")
 
@@ -252,7 +256,9 @@ class LifeCycle:
 
     async def _attend_founding(self, running: RunningNode) -> None:
         """Waits until the node has data; stops it if the cluster exists without it."""
-        patience_s = math.inf if self._config.rejoins else self._config.patience_s
+        patience_s = self._config.patience_s
+        if self._config.rejoins:
+            patience_s = _PATIENCE_ALONE_S if running.node.founding.waits_alone else math.inf
         try:
             await self.stop.run_unless_stopped(attend_founding(running, patience_s, self._access))
         except (StartError, StorageError) as error:

@@ -27,6 +27,7 @@ from quorate.admin.new_member import START_ADVICE, check_new_node
 from quorate.client.connection.access import Access
 from quorate.raft.configuration import Member
 from quorate.server.config import ServerConfig
+from quorate.server.errors import StartError
 from quorate.server.life.founding import has_data
 from quorate.server.process.environment import ServerEnvironment
 from quorate.storage.errors import StorageError
@@ -53,11 +54,22 @@ def is_joining(identity: Identity) -> bool:
 
 
 def prepare_search(config: ServerConfig, environment: ServerEnvironment) -> None:
-    """Returns to step 1 if an earlier process ended in step 3, and there is no server to ask."""
-    if config.rejoins and config.members and not config.join:
-        identity = _identity_without_data(config, environment)
-        if identity is not None and is_joining(identity):
-            _renew_identity(config, environment, config.members)
+    """Returns an embedded node to step 1 if it ended in step 3, and has no member to ask.
+
+    Raises:
+        StartError: there is no other member either, so step 1 would found a second cluster.
+    """
+    if not (config.is_embedded and config.rejoins) or config.join:
+        return
+    identity = _identity_without_data(config, environment)
+    if identity is None or not is_joining(identity):
+        return
+    if len(config.members) == 1:
+        raise StartError(
+            f"node {config.node} was about to join cluster {identity.cluster_id!r}, and members= "
+            'names no other node: give join=["HOST:PORT"] with the admin address of a member'
+        )
+    _renew_identity(config, environment, config.members)
 
 
 def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool:
@@ -145,7 +157,7 @@ async def _attempt(config: ServerConfig, data_id: str, access: Access) -> str:
     if new.data_id != data_id:
         raise CommandFailure(
             f"another process answers at its address {config.client_address}: stop that one, or "
-            "correct the node's id"
+            f"correct {'node=' if config.is_embedded else '--id'}"
         )
     return await rejoin_member(leader, new, force=False, watch=lambda _status: None)
 

@@ -58,6 +58,7 @@ LONGEST_BACKOFF_S = 1.0
 DISMISSAL_S = 1.0
 """For this time, a removed node still gets answers to messages sent before it was dismissed."""
 _NEEDS_TLS = "it accepts only TLS: give this node a certificate, and --tls-mode prefer or require"
+_EMBEDDED_NEEDS_TLS = "it accepts only TLS: give this node a certificate with tls="
 
 
 class LinkListener(Protocol):
@@ -150,7 +151,8 @@ class PeerLinks:
         self.traffic = Traffic()
         self._handshakes: Handshakes | None = None
         if tls is not None:
-            refusal = PeerConnection(hello).refuse(_NEEDS_TLS)
+            reason = _EMBEDDED_NEEDS_TLS if hello.is_embedded else _NEEDS_TLS
+            refusal = PeerConnection(hello).refuse(reason)
             self._handshakes = Handshakes(
                 lambda _hello: tls.contexts.from_peers,
                 self._new_incoming,
