@@ -7,6 +7,7 @@ import random
 import pytest
 from tests.testing.classes.runs import Tally, client_of, failure_of, run
 
+from quorate.testing.classes import virtual_loop
 from quorate.testing.classes.steps import MistakeError
 
 
@@ -65,6 +66,15 @@ async def in_assert(node):
 )
 def test_error_in_a_client_fails_the_run(client, text):
     assert failure_of(Tally, client).startswith(text)
+
+
+def test_client_that_lets_no_time_pass_fails_the_run(monkeypatch):
+    async def poller(node):
+        while not node.is_leader:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+
+    monkeypatch.setattr(virtual_loop, "MAX_CALLBACKS_AT_ONCE", 100)
+    assert "no virtual time passes" in failure_of(Tally, poller)
 
 
 def test_client_dies_with_its_node_and_runs_no_finally():

@@ -2,6 +2,7 @@
 
 import copy
 import datetime as dt
+import gc
 import itertools
 import logging
 import os
@@ -15,6 +16,7 @@ import pytest
 from tests.testing.classes.runs import Tally, failure_of, run
 
 from quorate import Replicated, command, query
+from quorate.testing.classes.local_inputs import watch_local_inputs
 
 
 def doing(action):
@@ -61,6 +63,23 @@ def test_logging_copies_and_given_times_are_no_local_inputs():
     assert run(doing(action)).failure is None
 
 
+def test_clock_that_a_garbage_collection_reads_is_not_blamed_on_the_command():
+    def measure(_phase, _details):  # as Hypothesis does
+        clock()
+
+    def allocate():
+        return [[] for _ in range(3 * gc.get_threshold()[0])]
+
+    gc.callbacks.append(measure)
+    try:
+        with watch_local_inputs(found := []):
+            allocate()
+    finally:
+        gc.callbacks.remove(measure)
+    assert not found
+    assert gc.isenabled()
+
+
 def test_global_variable_makes_nodes_differ():
     numbers = itertools.count()
     cls = doing(lambda self: self.counts.update(last=[next(numbers)]))
@@ -75,8 +94,21 @@ def test_invariant_is_checked_after_each_command():
     assert failure.endswith("State: Tally(counts={'a': [3]})")
 
 
-def test_invariant_cannot_change_the_state():
-    assert run(invariant=lambda tally: tally.counts.clear()).failure is None
+def test_invariant_changes_neither_the_state_nor_what_the_final_check_gets():
+    world = run(invariant=lambda tally: tally.counts.clear(), final=lambda tally: tally.counts)
+    assert world.failure is None
+
+
+async def check_later(_tally):
+    raise AssertionError
+
+
+@pytest.mark.parametrize(
+    "invariant",
+    [lambda it: check_later(it), lambda it: (False for _ in it.counts)],  # noqa: PLW0108
+)
+def test_invariant_that_has_not_run_its_check_fails(invariant):
+    assert "so nothing was checked" in failure_of(invariant=invariant)
 
 
 def test_change_before_an_exception_is_reported_unless_it_is_allowed():

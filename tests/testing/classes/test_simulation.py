@@ -35,18 +35,6 @@ def test_wrong_argument_is_refused(options, text):
         Simulation().run(Tally, **{"clients": CLIENTS} | options)
 
 
-def test_class_that_no_other_process_can_define_is_refused():
-    limit = 3
-
-    class Limited(Replicated):
-        @command
-        def limit(self) -> int:
-            return limit
-
-    with pytest.raises(TypeError, match=r"uses the variable `limit`.*top level of a module"):
-        Simulation().run(Limited, clients=CLIENTS)
-
-
 @pytest.mark.long
 def test_order_of_a_set_is_found_in_a_class_of_a_test_function(tmp_path):
     class Pool(Replicated):

@@ -3,11 +3,11 @@
 import ast
 import importlib
 import importlib.util
-import inspect
 import sys
+from collections.abc import Iterator
 from functools import reduce
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any, NamedTuple
 
 _LOCALS = ".<locals>."
@@ -28,27 +28,56 @@ def source_of(cls: type) -> ClassSource:
     Raises:
         TypeError: no other process can define it.
     """
-    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    module = sys.modules.get(cls.__module__)
+    file = getattr(module, "__file__", None)
     if file is None or not Path(file).is_file():
         problem = "is not defined in a file"
-    elif variable := _find_local_variable(cls):
+    elif (name := _find_name(cls, module, file)) is None:
+        problem = "cannot be found by its name"
+    elif _LOCALS in name and (variable := _find_local_variable(file, name)):
         problem = f"uses the variable `{variable}` of the function around it"
     else:
-        return ClassSource(cls.__module__, str(Path(file).resolve()), cls.__qualname__)
+        return ClassSource(cls.__module__, str(Path(file).resolve()), name)
     raise TypeError(
         f"{cls.__name__} {problem}. Another process has to import it, to try other hash seeds: "
         "define it at the top level of a module, or pass `tries_hash_seeds=False`"
     )
 
 
-def _find_local_variable(cls: type) -> str | None:
-    """Returns a variable that a local class uses, and that no definition or import sets."""
-    for member in vars(cls).values() if _LOCALS in cls.__qualname__ else ():
-        if inspect.isfunction(method := inspect.unwrap(member)):
-            for name, value in inspect.getclosurevars(method).nonlocals.items():
-                if not (callable(value) or inspect.ismodule(value)):
-                    return name
+def _find_name(cls: type, module: object, file: str) -> str | None:
+    """Returns a name that leads to a class. Its own may lead to another version of it."""
+    own = cls.__qualname__
+    for name in (own, *vars(module)):
+        if reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module) is cls:
+            return name
+    is_local = _LOCALS in own and sum(code.co_qualname == own for code in _blocks_of(file)) == 1
+    return own if is_local else None
+
+
+def _find_local_variable(file: str, name: str) -> str | None:
+    """Returns a variable that a local class or its helpers use, and that `_define_locals` lacks."""
+    function = name.rpartition(_LOCALS)[0]
+    blocks = {code.co_qualname: code for code in _blocks_of(file)}
+    stand_in = next(_blocks_in(_compile_stand_in(file, function)))
+    used = list(blocks[name].co_freevars)
+    for variable in used:  # which grows
+        if variable not in stand_in.co_varnames + stand_in.co_cellvars:
+            return variable
+        if helper := blocks.get(function + _LOCALS + variable):
+            used += [each for each in helper.co_freevars if each not in used]
     return None
+
+
+def _blocks_of(file: str) -> Iterator[CodeType]:
+    return _blocks_in(compile(Path(file).read_bytes(), file, "exec"))
+
+
+def _blocks_in(code: CodeType) -> Iterator[CodeType]:
+    """Yields the code of all functions and classes within a block, the outer ones first."""
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _blocks_in(constant)
 
 
 def import_class(source: ClassSource) -> Any:  # noqa: ANN401 - the user's
@@ -79,6 +108,14 @@ def _import_module(source: ClassSource) -> ModuleType:
 
 def _define_locals(module: ModuleType, file: str, function: str) -> dict[str, Any]:
     """Runs only the definitions and imports in the body of a function; returns its variables."""
+    defined: dict[str, Any] = {}
+    exec(_compile_stand_in(file, function), vars(module), defined)  # noqa: S102 - the user's source
+    variables: dict[str, Any] = defined[function.rpartition(".")[2]]()
+    return variables
+
+
+def _compile_stand_in(file: str, function: str) -> CodeType:
+    """Returns a module whose only function has the definitions and imports of this one."""
     tree = ast.parse(Path(file).read_bytes(), file)
     node: Any = tree
     for name in function.replace(_LOCALS, ".").split("."):
@@ -89,7 +126,4 @@ def _define_locals(module: ModuleType, file: str, function: str) -> dict[str, An
     ]
     tree.body = [each for each in tree.body if getattr(each, "module", None) == "__future__"]
     tree.body.append(stand_in)
-    defined: dict[str, Any] = {}
-    exec(compile(tree, file, "exec"), vars(module), defined)  # noqa: S102 - the user's own source
-    variables: dict[str, Any] = defined[node.name]()
-    return variables
+    return compile(tree, file, "exec")

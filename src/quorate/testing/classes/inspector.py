@@ -7,7 +7,7 @@ state, and whether the user's invariant holds.
 
 import contextlib
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
@@ -71,7 +71,7 @@ class Inspector:
     Attributes:
         hosts: the host of each class, which all nodes share.
         steps: all steps, in the order of the log.
-        latest: a copy of the state after the last step.
+        copy_latest: returns a new copy of the state after the last step.
         mistake: the first mistake that was found.
     """
 
@@ -81,7 +81,7 @@ class Inspector:
             for release in subject.releases
         }
         self.steps: list[ExecutedStep] = []
-        self.latest: Replicated = subject.releases[0].cls()
+        self.copy_latest: Callable[[], Replicated] = subject.releases[0].cls
         self.mistake: MistakeError | None = None
         self._subject = subject
         self._calls = calls
@@ -250,7 +250,8 @@ class Inspector:
         """Copies the state by a snapshot, which must keep it, and checks the copy's invariant."""
         cls = type(machine.instance)
         try:
-            copy = machine.restored_copy(self.hosts[cls])
+            new_copy = machine.copier(self.hosts[cls])
+            copy = new_copy()
         except Exception as error:  # noqa: BLE001 - it may run the user's code, and is reported
             return f"After {step.text}, no snapshot can hold the state.\n{describe_error(error)}"
         picture = step.picture if cls is step.classes[0] else _picture_of(machine)
@@ -260,7 +261,7 @@ class Inspector:
                 f"{found.path} is {found.one}, but comes back as {found.other}."
             )
         if step is self.steps[-1]:
-            self.latest = copy.instance
+            self.copy_latest = lambda: new_copy().instance
         invariant = self._subject.invariant
         if invariant is not None and (failure := describe_failed_check(invariant, copy.instance)):
             state = shorten(repr(machine.instance), _MAX_STATE_SHOWN)

@@ -6,6 +6,7 @@ calls of built-in functions are watched, under whatever name the command has imp
 
 import contextlib
 import datetime as dt
+import gc
 import os
 import random
 import sys
@@ -75,11 +76,15 @@ def watch_local_inputs(found: list[LocalInput]) -> Iterator[None]:
     if sys.getprofile() is not None:  # a thread has one profiler, and cProfile cannot be put back
         yield
         return
+    was_collecting = gc.isenabled()
+    gc.disable()  # a collection runs finalizers and callbacks that are no part of the block
     sys.setprofile(note_call)
     try:
         yield
     finally:
         sys.setprofile(None)
+        if was_collecting:
+            gc.enable()
 
 
 def _judge(frame: FrameType, function: object) -> Iterator[LocalInput]:

@@ -85,13 +85,18 @@ class SteppedMachine(ClassMachine):
         self.place = Place(self.place.entry, sys.maxsize)  # a snapshot holds its whole last entry
         super().restore(section)
 
-    def restored_copy(self, host: ClassHost) -> ClassMachine:
-        """Returns a new machine that has loaded a snapshot of this one."""
-        copy = ClassMachine(host)
-        copy.enter(**self._entry)
-        for section in filter(None, self.snapshot()):
-            copy.restore(section)
-        return copy
+    def copier(self, host: ClassHost) -> Callable[[], ClassMachine]:
+        """Takes a snapshot, and returns a function that loads it into a new machine."""
+        entry, sections = self._entry, list(filter(None, self.snapshot()))
+
+        def new_copy() -> ClassMachine:
+            copy = ClassMachine(host)
+            copy.enter(**entry)
+            for section in sections:
+                copy.restore(section)
+            return copy
+
+        return new_copy
 
     def _next_place(self) -> Place:
         self.place = Place(self.place.entry, self.place.position + 1)

@@ -90,6 +90,9 @@ def describe_failed_check(check: StateCheck, state: object) -> str | None:
         raise
     except BaseException as error:  # noqa: BLE001 - the user's code, which may call `pytest.fail`
         return describe_error(error)
+    if inspect.iscoroutine(result) or inspect.isgenerator(result):
+        result.close()
+        return f"It has returned a {type(result).__name__}, so nothing was checked."
     if result is None or result:
         return None
     return f"It has returned {result!r}."

@@ -18,6 +18,8 @@ from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.machines.process import Process
 from quorate.testing.simulator.machines.scheduler import Scheduler
 
+MAX_CALLBACKS_AT_ONCE = 100_000
+"""Callbacks take no virtual time, so a task that only yields to the loop would run for ever."""
 _MAX_CANCELLATIONS = 10
 """How often `close` cancels a task that goes on waiting, as in a `finally` clause."""
 _MAX_CLOSING_CALLBACKS = 10_000
@@ -53,6 +55,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         self._numbers = count()
         self._ready: dict[int, asyncio.Handle] = {}
         self._tasks: list[asyncio.Task[Any]] = []
+        self._instant, self._callbacks_in_instant = scheduler.now, 0
         self._is_stopped = False
         self._is_closed = False
 
@@ -100,6 +103,12 @@ class VirtualLoop(asyncio.AbstractEventLoop):
             self._run(handle)
 
     def _run(self, handle: asyncio.Handle) -> None:
+        if self._instant != self._scheduler.now:
+            self._instant, self._callbacks_in_instant = self._scheduler.now, 0
+        self._callbacks_in_instant += 1
+        if self._callbacks_in_instant == MAX_CALLBACKS_AT_ONCE:
+            text = "no virtual time passes: a loop that polls needs `await asyncio.sleep(0.01)`"
+            self.call_exception_handler({"message": text})
         if not handle.cancelled():
             with self.as_running_loop():
                 handle._run()  # noqa: SLF001 - as every event loop does

@@ -346,8 +346,9 @@ class ClassWorld:
         for client in clients:
             if client.is_running and client.function in returning:
                 return f"{client.describe_wait()}.\nIt has returned before, so it seems stuck."
-        final = self._subject.final
-        failure = None if final is None else describe_failed_check(final, self.inspector.latest)
+        if (final := self._subject.final) is None:
+            return ""
+        failure = describe_failed_check(final, self.inspector.copy_latest())
         return "" if failure is None else f"the final check does not hold:\n{failure}"
 
     def _describe_lag(self) -> str:
