@@ -9,6 +9,7 @@ from tests.node.test_local_calls import Letters, result
 from quorate import command
 from quorate.classes.errors import VersionNotInForceError
 from quorate.embedded.services import class_service, machine_service
+from quorate.node.cluster.versions import REJOIN_WAIT_US
 from quorate.replica.versions import IncompatibleClassError
 
 FIRST, SECOND_RELEASE, THIRD = first_release(), second_release(), third_release()
@@ -76,6 +77,19 @@ def test_a_new_leader_does_not_count_on_a_member_that_has_not_answered_it(mixed)
         mixed.lead().node.replica.transfer_leadership(node, mixed.now)
         mixed.run(SECOND)
         assert (mixed.lead().id, mixed.versions) == (node, [1, 1])
+
+
+def test_a_removed_member_has_time_to_rejoin_before_the_raise(mixed):
+    mixed.crash(mixed[3])
+    leader = mixed.lead()
+    without = leader.raft.configuration.without(3)
+    assert leader.node.replica.change_configuration(without, mixed.now) is None
+    mixed.run(SECOND)
+    assert leader.node.replica.transfer_leadership(3 - leader.id, mixed.now)
+    mixed.run(SECOND)
+    assert mixed.versions == [1, 1]
+    mixed.run(REJOIN_WAIT_US)
+    assert mixed.versions == [2, 2]
 
 
 @pytest.mark.parametrize("older", [1, 2, 3])

@@ -33,11 +33,7 @@ class Faults:
             self._nodes.start(node)
 
     def replace_disk(self, _leader):
-        # A node that rejoins is no member for a moment. If it is the last one with the first
-        # release, the others may raise the version then, and it could not run any more.
-        old = self._old_members()
-        nodes = [each for each in self._nodes.members if [each] != old]
-        self._restart(self._rng.choice(nodes), is_disk_lost=True)
+        self._restart(self._rng.choice(list(self._nodes.members)), is_disk_lost=True)
 
     def add_fourth_member(self, _leader):
         self._nodes.releases[4] = 2

@@ -20,6 +20,9 @@ from quorate.replica.replica import Replica
 from quorate.replica.versions import IncompatibleClassError, OwnVersion, VersionedMachine
 from quorate.wire.announcement import MachineVersion
 
+REJOIN_WAIT_US = 30_000_000
+"""How long a raise waits for a removed member, since one rejoins by being removed and added."""
+
 
 class ClusterVersion:
     """Tracks the versions of the members, and declares a version while this node leads.
@@ -41,6 +44,8 @@ class ClusterVersion:
         self._own = own
         self._announced: dict[NodeId, MachineVersion | None] = {self._raft.me: own.announced}
         self._declared_in_term = 0
+        self._configuration = self._raft.configuration
+        self._removed_at: dict[NodeId, int] = {}  # of those that have not come back
         # Check now: without a majority, the entries would not be applied for a long time.
         is_declared = self._raft.snapshot.index > 0
         for entry in log:
@@ -65,7 +70,11 @@ class ClusterVersion:
     def advance(self, now: int) -> None:
         """Declares this node's version if it leads, and the cluster is ready for that version."""
         raft, present = self._raft, self.present
-        if present >= self._own.announced.version or not raft.is_leader:
+        if present >= self._own.announced.version:
+            return
+        if raft.configuration is not self._configuration:
+            self._note_configuration(now)  # followers too: one may lead before the member is back
+        if not raft.is_leader:
             return
         term = raft.current_term
         if self._declared_in_term == term or self._replica.state.last_applied_term < term:
@@ -73,9 +82,19 @@ class ClusterVersion:
         if present == 0 and (older := self._older_follower()) is not None:
             self._replica.transfer_leadership(older, now)
             return
-        is_ready = present == 0 or self._do_all_members_agree()
+        is_ready = present == 0 or (not self._awaits_rejoin(now) and self._do_all_members_agree())
         if is_ready and self._replica.declare(self._own.declaration, now):
             self._declared_in_term = term
+
+    def _note_configuration(self, now: int) -> None:
+        for member in self._configuration.members:
+            self._removed_at[member.id] = now
+        self._configuration = self._raft.configuration
+        for member in self._configuration.members:
+            self._removed_at.pop(member.id, None)
+
+    def _awaits_rejoin(self, now: int) -> bool:
+        return any(now < at + REJOIN_WAIT_US for at in self._removed_at.values())
 
     def _older_follower(self) -> NodeId | None:
         """Returns a voter that is in touch and has an earlier version than this node, if any."""
