@@ -12,10 +12,12 @@ nodes one by one.
 """
 
 import sys
+import time
 from collections.abc import Callable
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
+from threading import Thread
 
 from bank import Bank, BankError
 from msgspec import DecodeError, json
@@ -82,4 +84,7 @@ class Handler(BaseHTTPRequestHandler):
 if __name__ == "__main__":
     me = int(sys.argv[1])
     with new_node(me) as bank, Server((host(me), HTTP_PORT), Handler) as server:
-        server.serve_forever()
+        Thread(target=server.serve_forever, daemon=True).start()
+        while True:
+            bank.status()  # raises, and so ends the program, when the node has stopped
+            time.sleep(1)
