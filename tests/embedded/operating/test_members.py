@@ -4,7 +4,9 @@ import pytest
 from tests.embedded.shelf import Shelf
 
 from quorate import NodeStoppedError
+from quorate.runtime.clock import monotonic_us
 from quorate.server.errors import StartError
+from quorate.server.ports.peer_links import LONGEST_BACKOFF_S
 
 pytestmark = pytest.mark.long
 
@@ -12,12 +14,16 @@ pytestmark = pytest.mark.long
 def test_the_same_program_on_an_empty_directory_rejoins(fleet):
     fleet.start_three()
     fleet.wipe(1)
+    for command in ("status", "explain"):
+        assert b"quorate up" not in fleet.ask(command).stdout
     assert fleet.start(1).call(Shelf.put, "second") == 2
     fleet.wait_for_voters(1, 2, 3)
 
 
 def test_the_founder_of_a_cluster_that_has_grown_rejoins(fleet):
+    began = monotonic_us()
     fleet.start(1, size=1).call(Shelf.put, "first")
+    assert monotonic_us() - began > LONGEST_BACKOFF_S * 1e6  # any member could have connected
     for node in (2, 3):
         fleet.start(node, join=[fleet.admins[1]])
     fleet.wait_for_voters(1, 2, 3)

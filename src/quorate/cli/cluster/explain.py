@@ -24,7 +24,7 @@ def explain(servers: tuple[str, ...], access: Access, timeout: float) -> None:
     """
     seen = asyncio.run(survey(servers, timeout_s=timeout, access=access))
     lines, serves = explanation(seen.statuses, seen.errors)
-    if seen.statuses:
+    if seen.statuses and not any(status.is_embedded for status in seen.statuses):
         lines += advice_on_dead_nodes(best_informed(seen.statuses).members, seen.errors)
     for line in lines:
         click.echo(line)

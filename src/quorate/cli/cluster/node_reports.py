@@ -54,6 +54,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: the certificates that it uses for new connections.
         archive: the archive's state as the node last saw it; also None without `--archive`.
+        is_embedded: whether it runs inside a program.
         machine: the class of an embedded node, and its versions; also None without a class.
         findings: the problems that it reports.
         reachable: whether it has answered this machine. If not, another node may have asked it.
@@ -83,6 +84,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     tls_mode: str | None = None
     certificates: tuple[CertificateStatus, ...] | None = None
     archive: ArchiveStatus | None = None
+    is_embedded: bool | None = None
     machine: MachineStatus | None = None
     findings: tuple[FindingStatus, ...] | None = None
     reachable: bool

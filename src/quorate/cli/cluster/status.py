@@ -108,7 +108,10 @@ def _print_text(seen: ClusterReport) -> None:
     if (advice := advice_on_level(reports)) is not None:
         click.echo(f"\n{advice}")
     found = summarize({r.id: r.findings for r in reports if r.id and r.findings is not None})
-    if lines := [*(each.line for each in found), *advice_on_dead_nodes(seen.members, seen.errors)]:
+    lines = [each.line for each in found]
+    if not any(report.is_embedded for report in reports):
+        lines += advice_on_dead_nodes(seen.members, seen.errors)
+    if lines:
         click.echo("".join(f"\n{line}" for line in lines))
 
 

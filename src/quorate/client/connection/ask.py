@@ -25,7 +25,7 @@ NO_NODE = "is no node of Quorate: something else answers there"
 _CLOSED = "it closed the connection"
 _CLOSED_AT_ONCE = (
     f"{_CLOSED}. If it is a node's address for the other nodes (--peer), give the one for clients "
-    "(--client)"
+    "(--client), or the admin= of an embedded node"
 )
 
 _decode_status = msgspec.json.Decoder(NodeStatus).decode
