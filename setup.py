@@ -89,6 +89,7 @@ def native_extension() -> Extension:
         sources=sorted(map(str, NATIVE.glob("*.c"))),
         depends=sorted(map(str, NATIVE.glob("*.h"))),
         extra_compile_args=["-std=c11", "-O2", "-Wall", "-Wextra", *C_OPTIONS],
+        optional=True,  # if it does not compile, its twins in Lua run beside the compiled core
     )
 
 

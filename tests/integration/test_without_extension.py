@@ -27,7 +27,6 @@ def test_large_values(tmp_path):
             for number in range(5):
                 clerk.put(f"k{number}", value, timeout=HANG_S)
         for machine in founders:
-            assert "checksums are computed in Python" in machine.log
             assert "Warning" not in machine.log
             machine.stop()
             machine.program = QUORATE

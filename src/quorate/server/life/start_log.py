@@ -2,7 +2,6 @@
 
 import logging
 
-from quorate.codec import crc32c
 from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachable_reason
@@ -16,16 +15,11 @@ log = logging.getLogger("quorate")
 
 
 def log_warnings(config: ServerConfig, store: Store) -> None:
-    """Logs unprotected ports, repairs of the data directory, and slow checksums."""
+    """Logs unprotected ports, and repairs of the data directory."""
     if config.exposure:
         log.warning("%s: %s", "insecure" if config.is_embedded else "--insecure", config.exposure)
     for warning in store.warnings:
         log.warning(warning)
-    if not crc32c.IS_NATIVE:
-        log.info(
-            "checksums are computed in Python, 5 ms for each MB: google-crc32c has no wheel for "
-            "this system. On one with glibc, such as Debian, it has"
-        )
 
 
 def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
