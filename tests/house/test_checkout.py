@@ -17,7 +17,7 @@ def test_changelog_has_current_version():
 
 def project_files() -> Iterator[Path]:
     """Returns the files of the project, also where there is no git."""
-    for folder in (".ci", "benchmarks", "deploy", "docs", "scripts", "src", "tests"):
+    for folder in (".ci", ".github", "benchmarks", "deploy", "docs", "scripts", "src", "tests"):
         for path in (ROOT / folder).rglob("*"):
             is_generated = {"__pycache__", "quorate.egg-info"} & set(path.parts)
             if path.is_file() and path.suffix != ".so" and not is_generated:

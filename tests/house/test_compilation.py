@@ -110,6 +110,15 @@ def test_wheels_are_built_by_the_compiler_that_is_tested():
     assert compiler in (ROOT / "constraints.txt").read_text().splitlines()
 
 
+def package_files():
+    """Returns the modules and data files of the checkout, named as in a wheel."""
+    return {
+        str(path.relative_to(ROOT / "src"))
+        for path in (ROOT / "src/quorate").rglob("*")
+        if path.is_file() and path.suffix not in {".pyc", ".so"} and path.name != "compiled.json"
+    }
+
+
 @pytest.mark.compiled
 def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
     ignored = shutil.ignore_patterns(".*", "build", "tests", "*.egg-info", "__pycache__")
@@ -120,7 +129,7 @@ def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
     (unpacked,) = tmp_path.glob("quorate-*/")
     output(build, "build_wheel", tmp_path, cwd=unpacked, CC="false", QUORATE_COMPILE="")
     with zipfile.ZipFile(*tmp_path.glob("*-none-any.whl")) as wheel:
-        assert "quorate/raft/core.py" in wheel.namelist()
+        assert package_files() <= set(wheel.namelist())
         assert not [name for name in wheel.namelist() if name.endswith((".so", "compiled.json"))]
 
 
