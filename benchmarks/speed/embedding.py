@@ -5,9 +5,10 @@
 Each system runs in three processes, and the callers are threads or asyncio tasks in the process of
 the leader. A caller stores 100 bytes under one of 1,000 keys, waits for the result, and repeats.
 
-Quorate has its default settings, and syncs each command on a majority of the disks. PySyncObj has
-the fastest settings that we found (`harness/embedding/pysyncobj_member.py`), and a journal that it
-never syncs. It polls while it is idle, so the two systems never run at the same time.
+Quorate has its default settings, and syncs each command on a majority of the disks. PySyncObj has a
+journal that it never syncs. It is measured with its default settings, and with the fastest ones that
+we found (`harness/embedding/pysyncobj_member.py`). With those it polls while it is idle, so the
+systems never run at the same time.
 
 The processor time is that of all three processes for one command.
 The ratio is the geometric mean over the rounds, with its 95 % interval. Above 1, Quorate is ahead.
@@ -29,19 +30,19 @@ from benchmarks.harness.ratios import format_ratio
 from quorate.runtime.net.local_ports import free_ports
 
 PEERS_PYTHON = Path("build/peers-venv/bin/python")
-SYSTEMS = {
-    "Quorate": (sys.executable, "quorate_member"),
-    "PySyncObj": (str(PEERS_PYTHON), "pysyncobj_member"),
-}
+QUORATE = (sys.executable, "quorate_member", "default")
+PEERS = [(str(PEERS_PYTHON), "pysyncobj_member", settings) for settings in ("tuned", "default")]
 STYLES = ("blocking", "asyncio")
 DIRECTORY = Path("build/run/embedding")
 WARM_UP_S = 0.3
 HEADER = """\
-| calls | callers | Quorate | PySyncObj | ratio | median | 99th percentile | processor time |
-|---|---|---|---|---|---|---|---|"""
+| calls | callers | PySyncObj's settings \
+| Quorate | PySyncObj | ratio | median | 99th percentile | processor time |
+|---|---|---|---|---|---|---|---|---|"""
 
 Member = subprocess.Popen[str]
 Figures = dict[str, float]
+System = tuple[str, str, str]  # the interpreter, the module and the name of its settings
 
 
 def ask(member: Member, *request: object) -> Figures:
@@ -54,17 +55,17 @@ def ask(member: Member, *request: object) -> Figures:
 
 
 @contextlib.contextmanager
-def started(system: str, style: str, callers: int) -> Iterator[list[Member]]:
-    python, module = SYSTEMS[system]
+def started(system: System, style: str, callers: int) -> Iterator[list[Member]]:
+    python, module, settings = system
     shutil.rmtree(DIRECTORY, ignore_errors=True)
     DIRECTORY.mkdir(parents=True)
     addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    command = [python, "-m", f"benchmarks.harness.embedding.{module}", style, str(callers)]
+    command = [python, "-m", f"benchmarks.harness.embedding.{module}", settings, style]
     with contextlib.ExitStack() as stack:
         members = []
         for node in "123":
             member = subprocess.Popen(
-                [*command, str(DIRECTORY), node, *addresses],
+                [*command, str(callers), str(DIRECTORY), node, *addresses],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
@@ -78,7 +79,7 @@ def processor_s(members: list[Member]) -> float:
     return sum(ask(member, "state")["processor_s"] for member in members)
 
 
-def take_turn(system: str, style: str, callers: int, arguments: argparse.Namespace) -> Figures:
+def take_turn(system: System, style: str, callers: int, arguments: argparse.Namespace) -> Figures:
     """Starts a cluster, and measures it."""
     with started(system, style, callers) as members:
         processor_s(members)  # waits until all know a leader
@@ -94,13 +95,14 @@ def take_turn(system: str, style: str, callers: int, arguments: argparse.Namespa
         return turn
 
 
-def format_row(style: str, callers: int, pair: list[list[Figures]]) -> str:
+def format_row(style: str, callers: int, settings: str, pair: list[list[Figures]]) -> str:
     def medians(figure: str) -> list[float]:
         return [statistics.median(turn[figure] for turn in turns) for turns in pair]
 
     cells = (
         style,
         str(callers),
+        settings,
         *(f"{rate:,.0f}/s" for rate in medians("rate")),
         format_ratio(*([turn["rate"] for turn in turns] for turns in pair)),
         " and ".join(f"{ms:.1f} ms" for ms in medians("median_ms")),
@@ -124,11 +126,12 @@ def main() -> None:
         sys.exit("PySyncObj is not installed: `make build/peers-venv/.installed` installs it")
     print(f"{arguments.rounds} rounds with turns of {arguments.seconds:g} s\n\n{HEADER}")
     for style, callers in itertools.product(arguments.styles, arguments.callers):
-        turns: dict[str, list[Figures]] = {system: [] for system in SYSTEMS}
+        turns: dict[System, list[Figures]] = {system: [] for system in (QUORATE, *PEERS)}
         for number in range(arguments.rounds):
-            for system in list(SYSTEMS)[:: -1 if number % 2 else 1]:
+            for system in list(turns)[:: -1 if number % 2 else 1]:
                 turns[system].append(take_turn(system, style, callers, arguments))
-        print(format_row(style, callers, list(turns.values())), flush=True)
+        for peer in PEERS:
+            print(format_row(style, callers, peer[-1], [turns[QUORATE], turns[peer]]), flush=True)
 
 
 if __name__ == "__main__":

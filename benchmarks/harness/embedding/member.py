@@ -18,6 +18,7 @@ VALUE = bytes(100)
 class Place(NamedTuple):
     """The command line of a member."""
 
+    is_tuned: bool
     style: str
     callers: int
     directory: str
@@ -26,9 +27,10 @@ class Place(NamedTuple):
 
 
 def read_place() -> Place:
-    style, callers, directory, node, *addresses = sys.argv[1:]
+    settings, style, callers, directory, node, *addresses = sys.argv[1:]
+    members = dict(enumerate(addresses, 1))
     return Place(
-        style, int(callers), f"{directory}/{node}", int(node), dict(enumerate(addresses, 1))
+        settings == "tuned", style, int(callers), f"{directory}/{node}", int(node), members
     )
 
 

@@ -19,14 +19,14 @@ class Store(SyncObj):
     def __init__(self, place: Place) -> None:
         others = dict(place.members)
         settings = SyncObjConf(
-            autoTickPeriod=PERIOD_S,
-            appendEntriesPeriod=PERIOD_S,
-            appendEntriesUseBatch=place.callers > 1,  # a single caller is quicker without
-            connectionRetryTime=0.1,
+            connectionRetryTime=0.1,  # only shortens the start
             journalFile=f"{place.directory}.journal",
             fullDumpFile=f"{place.directory}.dump",
-            logCompactionMinEntries=500_000,  # about as rare as Quorate's snapshots
         )
+        if place.is_tuned:
+            settings.autoTickPeriod = settings.appendEntriesPeriod = PERIOD_S
+            settings.appendEntriesUseBatch = place.callers > 1  # a single caller is quicker without
+            settings.logCompactionMinEntries = 500_000  # about as rare as Quorate's snapshots
         super().__init__(others.pop(place.node), list(others.values()), settings)
         self._values: dict[str, bytes] = {}
 

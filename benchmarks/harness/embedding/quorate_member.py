@@ -18,13 +18,13 @@ class Store(Replicated):
 
 
 def run_blocking(place: Place) -> None:
-    _, _, directory, me, members = place
+    *_, directory, me, members = place
     with EmbeddedNode(Store, node=me, members=members, directory=directory) as node:
         serve_blocking(partial(node.call, Store.set), lambda: node.wait_for_leader() == me)
 
 
 async def run_asyncio(place: Place) -> None:
-    _, _, directory, me, members = place
+    *_, directory, me, members = place
     async with AsyncEmbeddedNode(Store, node=me, members=members, directory=directory) as node:
 
         async def leads() -> bool:
