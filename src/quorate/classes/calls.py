@@ -1,13 +1,16 @@
-"""Calls as they go to a machine, and their form in the log."""
+"""Calls as they go to a machine, and their form in the log.
 
-from typing import Any, NamedTuple
+These are structs, which are made several times as quickly as named tuples.
+"""
+
+from typing import Any
 
 import msgspec
 
 from quorate.classes.definition import Arguments
 
 
-class CommandCall(NamedTuple):
+class CommandCall(msgspec.Struct, frozen=True):
     """A checked call of a command.
 
     Attributes:
@@ -21,7 +24,7 @@ class CommandCall(NamedTuple):
     data: bytes
 
 
-class QueryCall(NamedTuple):
+class QueryCall(msgspec.Struct, frozen=True):
     """A checked call of a query, which `ClassMachine.query` takes."""
 
     name: str
@@ -29,7 +32,7 @@ class QueryCall(NamedTuple):
     data: bytes
 
 
-class Invocation(NamedTuple):
+class Invocation(msgspec.Struct, frozen=True):
     """One run of a user's method; its text is the call as the user would write it.
 
     Attributes:
@@ -51,7 +54,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[str, int, tuple[str, ...], bytes])
 
 def encode_call(name: str, arguments: Arguments) -> bytes:
     """Encodes a call. A release that lacks the method or its types can still read its version."""
-    return msgspec.msgpack.encode((name, *arguments))
+    return msgspec.msgpack.encode((name, arguments.since, arguments.keywords, arguments.values))
 
 
 def decode_call(data: bytes) -> tuple[str, Arguments]:

@@ -1,7 +1,7 @@
 """What a command may use besides the state and its arguments."""
 
 import math
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any, Concatenate, ParamSpec
@@ -44,7 +44,7 @@ class Circumstances:
         self.shift_ms = 0
         self.random: ClusterRandom | None = None
         self.timers = TimerTable()
-        self.runs: Counter[str] = Counter()
+        self.runs: defaultdict[str, int] = defaultdict(int)
 
     def enter(self, *, index: int, date_ms: int) -> None:
         """Sets the time and the random numbers of an entry."""
@@ -129,11 +129,13 @@ class CommandContext:
         declared = circumstances.definition.method_of(method)
         if not declared.is_command:
             raise TypeError(f"a timer runs a command, and {declared.title} is a query")
-        since, keywords, values = declared.encode(args, kwargs, version=circumstances.version)
-        circumstances.require_version(declared.name, since)
+        arguments = declared.encode(args, kwargs, version=circumstances.version)
+        circumstances.require_version(declared.name, arguments.since)
         # At least 1 ms, so a timer that schedules itself lets the time and other commands go on.
         due_ms = circumstances.date_ms + max(math.ceil(max(delay_s, 0) * 1000), 1)
-        return circumstances.timers.add((due_ms, declared.name, keywords, values))
+        return circumstances.timers.add(
+            (due_ms, declared.name, arguments.keywords, arguments.values)
+        )
 
     def cancel(self, timer: int) -> bool:
         """Cancels a timer; returns False if it has already fired or been cancelled."""

@@ -7,14 +7,16 @@ import typing
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar
+
+import msgspec
 
 from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, mark_of
 from quorate.classes.values.annotations import ANYTHING
 from quorate.classes.values.catalog import TypeCatalog, hints_of
 from quorate.classes.values.checking import check_value, describe_mismatch
-from quorate.classes.values.codec import ValueCodec
+from quorate.classes.values.codec import ValueCodec, encode_atoms
 from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
 
@@ -24,7 +26,7 @@ SMALL_STATE_PIECES = 2
 _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
-class Arguments(NamedTuple):
+class Arguments(msgspec.Struct, frozen=True):
     """The encoded arguments of a call.
 
     Attributes:
@@ -63,6 +65,8 @@ class DeclaredMethod:
         self._plain_counts = [
             count for count in range(len(positional) + 1) if self._binds((None,) * count, {})
         ]
+        # The types of positional atoms that have passed the check, with the version that they need.
+        self._checked_atoms: dict[tuple[type, ...], int] = {}
 
     def _declare(self, parameter: inspect.Parameter, hints: Mapping[str, Any]) -> DeclaredField:
         place = f"the parameter {parameter.name!r} of {self.title}"
@@ -95,14 +99,19 @@ class DeclaredMethod:
             version: the version in force, if a command makes the call. Later fields are then left
                 out, as in the state. Otherwise the call needs the version of each field it uses.
         """
-        since = self.since
+        types = tuple(map(type, args))
+        if not kwargs and (known := self._checked_atoms.get(types)):
+            return Arguments(known, (), encode_atoms(args))
+        since, are_atoms = self.since, not kwargs and len(args) in self._plain_counts
         passed = self._pair_with_parameters(args, kwargs)
         for field, value in passed:
             since = max(since, field.since)
             if type(value) not in field.annotation.atoms:
-                place = f"{self.title}(): {field.name}"
+                place, are_atoms = f"{self.title}(): {field.name}", False
                 used = check_value(value, field.annotation, self._catalog, place)
                 since = since if version else max(since, used)
+        if are_atoms:
+            self._checked_atoms[types] = since
         try:
             values = self._codec.encode((*args, *kwargs.values()), version=version or since)
         except TypeError:
@@ -199,8 +208,8 @@ class ClassDefinition:
 
         A method of a base class stands for the method that overrides it.
         """
-        if callable(function) and function in self._by_function:
-            return self._by_function[function]
+        if callable(function) and (method := self._by_function.get(function)):
+            return method
         name = getattr(function, "__name__", "")
         if name in self.methods and inspect.ismethod(function):
             raise TypeError(f"pass the method of the class, {self.name}.{name}, not of an instance")

@@ -34,9 +34,12 @@ class ReplyCodec:
 
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
+        self._none = _RESULT + codec.encode(None)  # the most common reply
         self._origins: OrderedDict[int, ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
 
     def of_result(self, name: str, result: object, version: int) -> bytes:
+        if result is None:
+            return self._none
         try:
             return _RESULT + self._codec.encode(result, "its result", version=version)
         except UnstorableError as error:
@@ -58,6 +61,8 @@ class ReplyCodec:
 
     def result_of(self, reply: bytes) -> Any:  # noqa: ANN401 - the caller knows the type
         """Returns a new copy of the result, or raises the exception."""
+        if reply == self._none:
+            return None
         tag, body = reply[:1], reply[1:]
         if tag == _LOST:
             raise ResultLostError(body.decode())

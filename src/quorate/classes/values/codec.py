@@ -13,6 +13,11 @@ ANY_VERSION = sys.maxsize
 _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no stream
 
 
+def encode_atoms(atoms: tuple[object, ...]) -> bytes:
+    """Does what `ValueCodec.encode` does for a tuple that is known to hold only atoms."""
+    return pack((_FLAT_TUPLE, *atoms))
+
+
 class ValueCodec:
     """Encodes a value at once or in pieces.
 
@@ -43,11 +48,12 @@ class ValueCodec:
         if type(value) in ATOMS:
             return pack((_ATOM, value))
         if type(value) is tuple and ATOMS.issuperset(map(type, value)):
-            return pack((_FLAT_TUPLE, *value))
+            return encode_atoms(value)
         return pack((_PIECES, *self.pieces(value, place, version=version)))
 
     def decode(self, data: bytes) -> Any:
-        form, *items = unpack(data)
+        items = unpack(data)
+        form = items.pop(0)
         if form == _ATOM:
             return items[0]
         if form == _FLAT_TUPLE:
