@@ -13,6 +13,8 @@ import pytest
 from tests.embedded.shelf import HOOKS, Shelf
 
 from quorate import EmbeddedNode, NodeStoppedError, NotExecutedError, OutcomeUnknownError
+from quorate.embedded.link import NodeLink
+from quorate.embedded.node_thread import NodeThread
 from quorate.server.ports.listening import CannotListenError
 
 
@@ -44,6 +46,22 @@ def test_exception_on_a_follower_has_its_text_and_place(make):
         follower = two if one.wait_for_leader() == 1 else one
         with pytest.raises(IndexError, match=r"(?s)pop from empty list.*in take"):
             follower.call(Shelf.take)
+
+
+def test_a_thread_is_woken_although_those_before_it_have_stopped_waiting():
+    thread = NodeThread(NodeLink(1))
+    callers = [threading.Lock() for _ in range(50)]
+    for caller in callers:
+        caller.acquire()
+    thread.start()
+
+    async def answer_all():
+        for caller in callers:
+            thread.release(caller)
+
+    thread.run(answer_all)
+    assert callers[-1].acquire(timeout=30)
+    thread.stop(ignore)
 
 
 def test_calls_without_a_leader_end_at_a_timeout_ctrl_c_or_the_stop(make):

@@ -37,7 +37,7 @@ class AsyncCaller(Protocol[ClassT_co]):
 
     async def wait_until(
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -123,7 +123,7 @@ class AsyncNodeHandle(Generic[ClassT_co]):
 
     async def wait_until(
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,

@@ -99,6 +99,7 @@ class NodeHandle(Generic[ClassT_co]):
             self._withdraw(call)
             interruption.add_note(f"{name} {describe_outcome(call)}")
             raise
+        self._thread.wake_next()
         reason = None if has_ended else self._withdraw(call)
         if call.ending is CallEnding.ANSWERED:
             return
@@ -125,7 +126,7 @@ class NodeHandle(Generic[ClassT_co]):
 
     def wait_until(
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
