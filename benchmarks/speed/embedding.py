@@ -6,9 +6,9 @@ Each system runs in three processes, and the callers are threads or asyncio task
 the leader. A caller stores 100 bytes under one of 1,000 keys, waits for the result, and repeats.
 
 Quorate has its default settings, and syncs each command on a majority of the disks. PySyncObj has a
-journal that it never syncs. It is measured with its default settings, and with the fastest ones that
-we found (`harness/embedding/pysyncobj_member.py`). With those it polls while it is idle, so the
-systems never run at the same time.
+journal that it never syncs. It is measured with its default settings, and with the fastest ones
+that we found (`harness/embedding/pysyncobj_member.py`). With those it polls while it is idle, so
+the systems never run at the same time.
 
 The processor time is that of all three processes for one command.
 The ratio is the geometric mean over the rounds, with its 95 % interval. Above 1, Quorate is ahead.
