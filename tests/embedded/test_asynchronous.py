@@ -146,12 +146,17 @@ async def test_a_new_command_is_refused_until_its_version_is_in_force(make):
         with pytest.raises(VersionNotInForceError):
             await two.call(newer.clear)
         assert await two.call(newer.count) == 1
+        calls = two.call(newer.clear), two.call(newer.put, "b")
+        refused, count = await asyncio.gather(*calls, return_exceptions=True)
+        assert "needs version 2 of the class, and version 1 is in force" in str(refused)
+        assert count == 2
 
 
-async def test_a_new_cluster_takes_commands_of_its_version_at_once(make):
+async def test_the_first_command_of_a_later_version_is_not_overtaken(make):
     newer = release_2()
     async with make(AsyncEmbeddedNode, cls=newer) as node:
-        await node.call(newer.clear)
+        await asyncio.gather(node.call(newer.clear), node.call(newer.put, "a"))
+        assert await node.call(newer.count) == 1
 
 
 async def test_a_call_from_another_loop_is_refused(make):

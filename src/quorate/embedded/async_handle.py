@@ -11,7 +11,7 @@ from quorate.client.core.errors import ClerkError, UnavailableError
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
-from quorate.embedded.services import VersionQuery
+from quorate.embedded.services import EmptyQuery
 from quorate.node.local.call import LocalCall
 
 ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
@@ -96,23 +96,15 @@ class AsyncNodeHandle(Generic[ClassT_co]):
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
-        call, name, since = self._calls.prepare(method, args, kwargs)
+        call, name = self._calls.prepare(method, args, kwargs)
         deadline = self._deadline()
-        if since > self._calls.version:
-            await self._require_version(name, since, deadline)
         await self._link.run(call, name, deadline=deadline)
         if self._calls.needs_own_run(call):
             with suppress(ClerkError):  # the outcome is known without it
-                asked = LocalCall(query=VersionQuery())
+                asked = LocalCall(query=EmptyQuery())
                 await self._link.run(asked, f"the traceback of {name}", deadline=deadline)
         result: ResultT = self._calls.result_of(call)
         return result
-
-    async def _require_version(self, name: str, since: int, deadline: float | None) -> None:
-        """Keeps a call out of the log while nodes may run that do not know its method."""
-        asked = LocalCall(query=VersionQuery())
-        await self._link.run(asked, name, deadline=deadline)
-        self._calls.check_version(name, since=since, version=asked.result)
 
     def _deadline(self) -> float | None:
         if self._timeout_s is None:
@@ -137,7 +129,7 @@ class AsyncNodeHandle(Generic[ClassT_co]):
             NodeStoppedError: the node does not run.
         """
         link, deadline = self._link, self._deadline()
-        first, name, _ = self._calls.prepare(query, args, kwargs)
+        first, name = self._calls.prepare(query, args, kwargs)
         if first.command is not None:
             raise TypeError(f"wait_until needs a query, and {name} is a command")
         link.watch_changes()

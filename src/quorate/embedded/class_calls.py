@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.classes.calls import CommandCall
-from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost
 from quorate.client.core.errors import CommandError
 from quorate.node.local.call import LocalCall
@@ -16,23 +15,19 @@ class ClassCalls:
     Args:
         host: the class.
         max_command_bytes: the limit on an encoded command.
-
-    Attributes:
-        version: a version that is known to be in force, or to have been.
     """
 
     def __init__(self, host: ClassHost, *, max_command_bytes: int) -> None:
-        self.version = 1
         self._host = host
         self._max_command_bytes = max_command_bytes
 
     def prepare(
         self, method: Callable[..., object], args: tuple[object, ...], kwargs: dict[str, object]
-    ) -> tuple[LocalCall, str, int]:
+    ) -> tuple[LocalCall, str]:
         """Checks and encodes a call.
 
         Returns:
-            The call, its name in errors, such as `Bank.transfer`, and the version that it needs.
+            The call, and its name in errors, such as `Bank.transfer`.
 
         Raises:
             TypeError: it is no command or query of the class, or the arguments do not fit.
@@ -41,23 +36,14 @@ class ClassCalls:
         encoded = self._host.prepare(method, args, kwargs)
         name = f"{self._host.definition.name}.{encoded.name}"
         if not isinstance(encoded, CommandCall):
-            return LocalCall(query=encoded), name, encoded.since
+            return LocalCall(query=encoded), name
         if len(encoded.data) > self._max_command_bytes:
             raise CommandError(
                 f"{name} was not executed: its arguments take {len(encoded.data):,} bytes, and the "
                 f"limit is {self._max_command_bytes:,}. Pass the data in several calls, or raise "
                 "`max_value_bytes` in the node's settings"
             )
-        return LocalCall(command=encoded.data), name, encoded.since
-
-    def check_version(self, name: str, *, since: int, version: int) -> None:
-        """Raises `VersionNotInForceError` if a call needs a later version than that in force."""
-        self.version = version
-        if since > version:
-            raise VersionNotInForceError(
-                f"{name} was not executed: it needs version {since} of the "
-                f"class, and version {version} is in force until every member runs a later one"
-            )
+        return LocalCall(command=encoded.data, since=encoded.since), name
 
     def needs_own_run(self, call: LocalCall) -> bool:
         """Whether the reply is an exception of a command that this node has yet to execute.

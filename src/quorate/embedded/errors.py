@@ -1,7 +1,7 @@
 """The exception for a call that has no result. Each says truthfully what became of the call."""
 
+from quorate.classes.errors import VersionNotInForceError
 from quorate.client.core.errors import (
-    ClerkError,
     NotExecutedError,
     OutcomeUnknownError,
     SessionExpiredError,
@@ -31,7 +31,7 @@ def describe_outcome(call: LocalCall) -> str:
     return "may take effect, at most once"
 
 
-def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> ClerkError:
+def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> Exception:
     """Returns the exception for a call that was not answered.
 
     Args:
@@ -40,8 +40,10 @@ def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> Cl
         reason: why it has ended.
         is_stopped: whether the node has stopped.
     """
-    kind: type[ClerkError]
-    if call.ending is CallEnding.SESSION_EXPIRED:
+    kind: type[Exception]
+    if call.lacks_version:
+        kind = VersionNotInForceError
+    elif call.ending is CallEnding.SESSION_EXPIRED:
         kind = SessionExpiredError
         reason = "this node was cut off for so long that no node knows the outcome any more"
     elif call.command is not None and call.ending is not CallEnding.NOT_EXECUTED:

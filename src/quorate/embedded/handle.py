@@ -20,7 +20,7 @@ from quorate.embedded.errors import describe_outcome, error_of
 from quorate.embedded.events import EventListener, logging_exceptions
 from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
 from quorate.embedded.node_thread import NodeThread
-from quorate.embedded.services import VersionQuery
+from quorate.embedded.services import EmptyQuery
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import monotonic_us
@@ -68,17 +68,12 @@ class NodeHandle(Generic[ClassT_co]):
             OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
                 takes effect at most once.
         """
-        call, name, since = self._calls.prepare(method, args, kwargs)
+        call, name = self._calls.prepare(method, args, kwargs)
         deadline = None if self._timeout_s is None else monotonic_us() / 1e6 + self._timeout_s
-        if since > self._calls.version:
-            # A node that does not know the method must never find it in the log.
-            asked = LocalCall(query=VersionQuery())
-            self._run(asked, name, deadline)
-            self._calls.check_version(name, since=since, version=asked.result)
         self._run(call, name, deadline)
         if self._calls.needs_own_run(call):
             with suppress(ClerkError):  # the outcome is known without it
-                self._run(LocalCall(query=VersionQuery()), f"the traceback of {name}", deadline)
+                self._run(LocalCall(query=EmptyQuery()), f"the traceback of {name}", deadline)
         result: ResultT = self._calls.result_of(call)
         return result
 

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from quorate.client.core.errors import ClerkError
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
 from quorate.embedded.events import EventListener
 from quorate.embedded.waiting import WaitLog, why_calls_wait
@@ -104,6 +103,7 @@ class NodeLink:
 
         Raises:
             ClerkError: it was not answered; see `quorate.embedded.errors`.
+            VersionNotInForceError: the command needs a later version of the class.
         """
         loop = asyncio.get_running_loop()
         if self.is_open and self._attached is not None and self._attached.loop is not loop:
@@ -138,7 +138,7 @@ class NodeLink:
             self._reason = why_calls_wait(self._attached.node)
         return f"timed out, because {self._reason}"
 
-    def error_of(self, call: LocalCall, name: str) -> ClerkError:
+    def error_of(self, call: LocalCall, name: str) -> Exception:
         """Returns the exception for a call that the node has ended without an answer."""
         if self.is_open:
             reason = f"node {self.node_id} has dropped its data, to get that of the others"

@@ -25,8 +25,8 @@ ResultT = TypeVar("ResultT")
 _log = logging.getLogger("quorate")
 
 
-class VersionQuery:
-    """A query for the version of the class that is in force."""
+class EmptyQuery:
+    """A query without an answer, with which a caller waits until its node is current."""
 
 
 class QueryFailure(msgspec.Struct, frozen=True):
@@ -83,9 +83,9 @@ class _WithoutKeys:
 class ServedClass(ClassMachine, _WithoutKeys):
     """A program's class on a node."""
 
-    def query(self, query: QueryCall | VersionQuery, /) -> Any:  # noqa: ANN401 - by the query
-        """Returns the reply to a query of the class, or the version in force."""
-        return self.version if isinstance(query, VersionQuery) else super().query(query)
+    def query(self, query: QueryCall | EmptyQuery, /) -> bytes:
+        """Returns the reply to a query of the class."""
+        return b"" if isinstance(query, EmptyQuery) else super().query(query)
 
 
 class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):

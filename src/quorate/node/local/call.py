@@ -25,24 +25,33 @@ class LocalCall:
     Args:
         command: the encoded command; None for a query.
         query: what `StateMachine.query` gets.
+        since: the version of the program's class that the command needs.
 
     Attributes:
         waiter: belongs to the driver, which finds the caller by it.
         ending: None until the call has ended.
         result: the machine's reply or answer, if the call is `ANSWERED`.
-        refusal: why the node serves no calls, if it has ended the call for that reason.
+        refusal: why the node has refused the call, if it has.
+        lacks_version: whether it was refused because its version is not in force.
         number: its position among the calls of the node.
         write: the command in the node's session, once it is there.
     """
 
-    __slots__ = ("command", "ending", "number", "query", "refusal", "result", "waiter", "write")
+    __slots__ = (
+        "command", "ending", "lacks_version", "number", "query", "refusal", "result", "since",
+        "waiter", "write",
+    )  # fmt: skip
 
-    def __init__(self, *, command: bytes | None = None, query: object = None) -> None:
+    def __init__(
+        self, *, command: bytes | None = None, query: object = None, since: int = 1
+    ) -> None:
         self.command = command
         self.query = query
+        self.since = since
         self.waiter: Any = None
         self.ending: CallEnding | None = None
         self.result: Any = None
         self.refusal = ""
+        self.lacks_version = False
         self.number = 0
         self.write: PendingWrite | None = None

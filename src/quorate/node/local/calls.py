@@ -14,13 +14,14 @@ snapshot has brought that command to this node.
 """
 
 from collections import OrderedDict
-from typing import Any
+from typing import Any, cast
 
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.commands import LocalCommands
 from quorate.node.requests.records import SubmittedWrites
 from quorate.replica.outcomes import ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
+from quorate.replica.versions import VersionedMachine
 
 
 class LocalCalls:
@@ -40,6 +41,7 @@ class LocalCalls:
         self._last_number = 0
         self._can_submit = False
         self._catch_up: int | None = None  # the number of a read for the commands in doubt
+        self._version_read: int | None = None  # the number of a read for the version in force
         self._finished: list[LocalCall] = []
         # All unanswered queries by number, and those of them that are at each stage.
         self._queries: OrderedDict[int, LocalCall] = OrderedDict()
@@ -82,7 +84,7 @@ class LocalCalls:
             self._forget_query(call.number)
             self._replica.cancel_read(-call.number)
         ended += self._commands.abandon_all()
-        self._catch_up = None
+        self._catch_up = self._version_read = None
         for call, was_sent in sorted(ended, key=lambda each: each[0].number):
             call.refusal = refusal
             self._finish(call, CallEnding.UNKNOWN if was_sent else CallEnding.NOT_EXECUTED, None)
@@ -113,6 +115,8 @@ class LocalCalls:
                     self._confirmed[number] = None
                 elif number == self._catch_up:
                     self._resolve_doubts()
+                elif number == self._version_read:
+                    self._note_version(number)
             elif isinstance(report, ReadAnswered):
                 if number in self._queries:
                     self._answer(number, report.result)
@@ -145,6 +149,10 @@ class LocalCalls:
             self._replica.read(-self._catch_up, None)
             return True
         self._submit_commands(now)
+        if self._version_read is None and self._commands.awaits_version:
+            self._version_read = self._next_number()
+            self._replica.read(-self._version_read, None)
+            return True
         return bool(self._behind_commands) and self._request_read_indexes()
 
     def deadline(self, now: int) -> int | None:
@@ -200,6 +208,18 @@ class LocalCalls:
             self._finish(call, ending, reply)
         self._before_no_command = OrderedDict.fromkeys(self._queries)  # none of the new session
 
+    def _note_version(self, asked_as: int) -> None:
+        """Refuses the commands whose version is not in force, now that the state is current."""
+        self._version_read = None
+        version = cast("VersionedMachine", self._replica.state.machine).declared_version
+        for call in self._commands.set_version(version, asked_as=asked_as):
+            call.lacks_version = True
+            call.refusal = (
+                f"it needs version {call.since} of the class, and version {version} is in force "
+                "until every member runs a later one"
+            )
+            self._finish(call, CallEnding.NOT_EXECUTED, None)
+
     def _next_number(self) -> int:
         self._last_number += 1
         return self._last_number
@@ -215,5 +235,5 @@ class LocalCalls:
 
     def _finish(self, call: LocalCall, ending: CallEnding, result: object) -> None:
         if call.ending is None:  # else it was withdrawn
-            call.ending, call.result = ending, result
+            call.result, call.ending = result, ending  # another thread may read the ending
             self._finished.append(call)

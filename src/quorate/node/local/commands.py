@@ -3,6 +3,9 @@
 Commands wait in a queue while there is no leader, and can be withdrawn from there. Then the session
 numbers them, and repeats each until it is answered. So they take effect once and in order.
 
+A node that lacks a method must never find it in the log. So a command that needs a later version of
+the class stays in the queue, and the others behind it, until the version in force is known.
+
 The session expires during a long outage. The commands in it are then *in doubt*, until this node
 has applied the log up to that point: the expired session shows which of them were executed, and the
 others are sent again in a new one. If a snapshot has skipped that point, they stay unknown.
@@ -56,11 +59,30 @@ class LocalCommands:
         self._in_session_bytes = 0
         self._in_doubt: dict[LocalCall, int] = {}  # with their numbers in the expired session
         self._answered_at = 0
+        self._version = 1  # known to be in force, or to have been
 
     @property
     def oldest(self) -> LocalCall | None:
         """The first command without an outcome, even if its caller no longer waits."""
         return next(iter(self._in_doubt or self._in_session.values() or self._queued), None)
+
+    @property
+    def awaits_version(self) -> bool:
+        """Whether the queue waits for `set_version`."""
+        return bool(self._queued) and next(iter(self._queued)).since > self._version
+
+    def set_version(self, version: int, *, asked_as: int) -> list[LocalCall]:
+        """Notes the version in force; drops and returns the commands that need a later one.
+
+        Args:
+            version: the result of a current read.
+            asked_as: the number of that read. It is not current for later commands, which stay.
+        """
+        self._version = version
+        dropped = [call for call in self._queued if call.since > version and call.number < asked_as]
+        for call in dropped:
+            del self._queued[call]
+        return dropped
 
     def add(self, call: LocalCall) -> None:
         """Queues a command behind all others."""
@@ -165,7 +187,7 @@ class LocalCommands:
         )
 
     def _may_fill_session(self, now: int) -> bool:
-        if not self._queued or not self._has_room or self._in_doubt:
+        if not self._queued or not self._has_room or self._in_doubt or self.awaits_version:
             return False
         # After a long silence the session may be gone, and further commands would be in doubt too.
         silence_us = now - self._answered_at
@@ -177,6 +199,9 @@ class LocalCommands:
             self._answered_at = now
         while self._queued and self._has_room:
             call, _ = self._queued.popitem(last=False)
+            if call.since > self._version:
+                self._queue_first([call])
+                return
             assert call.command is not None
             slot = ReplySlot(self._no_client, Write, len(call.command), now, 0)
             call.write = PendingWrite(slot, [call.command])

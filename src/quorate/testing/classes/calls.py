@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.classes.calls import QueryCall
+from quorate.classes.errors import VersionNotInForceError
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import NodeLink
@@ -176,7 +177,7 @@ class RecordingLink(NodeLink):
             finally:
                 if operation in self._under_way:
                     self._log.end(operation, self._under_way.pop(operation))
-        except ClerkError:
+        except (ClerkError, VersionNotInForceError):
             await asyncio.sleep(self._draw_pause())
             raise
         await asyncio.sleep(self._draw_pause())
@@ -201,7 +202,7 @@ class RecordingLink(NodeLink):
             operation = self._log.begin_query(writer, self._describe(call.query.data))
             call.query = PlacedQuery(call.query, operation)
         else:
-            return None  # the node's own question for the version
+            return None  # the node's own `EmptyQuery`
         self._under_way[operation] = call
         return operation
 
