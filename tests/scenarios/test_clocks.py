@@ -91,6 +91,13 @@ def test_no_module_reads_the_wall_clock():
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.
         ("runtime/clock.py", "time_ns"),
+        # Dates as values in a user's state, and the clocks that a user's command must not read.
+        *{(f"classes/{name}.py", "from datetime") for name in ("context", "values/kinds")},
+        ("replica/plain_values.py", "from datetime"),
+        *{
+            ("testing/classes/local_inputs.py", name)
+            for name in ("asctime", "ctime", "datetime", "gmtime", "localtime", "strftime")
+        },
         # Leases count on CLOCK_BOOTTIME, which is monotonic.
         ("client/clerk/locks/clock.py", "clock_gettime_ns"),
         *{("cli/coordination/linux.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},

@@ -102,7 +102,7 @@ class Node:
         timer: SliceTimer | None = None,
     ) -> None:
         info, settings = info or NodeInfo(), settings or NodeSettings()
-        node, boot, has_keys = identity.node, identity.boot, service is TABLE
+        node, boot, has_keys = identity.node, identity.boot, service.has_keys
         self._raft_settings = msgspec.structs.replace(
             settings.raft, trailing_bytes=settings.snapshots.trailing_bytes
         )

@@ -53,6 +53,7 @@ class Service(msgspec.Struct, frozen=True):
     Attributes:
         new_machine: makes an empty state machine.
         encode_reply: turns a reply of the machine into one for the client.
+        has_keys: whether it is the key/value table.
         new_hash: makes the hash for digests; None if the contents of replicas cannot be compared.
         holds_entries: whether entries wait while a snapshot or a digest reads the machine.
         version: the version of the machine; None if it has no versions.
@@ -60,6 +61,7 @@ class Service(msgspec.Struct, frozen=True):
 
     new_machine: Callable[[], ServedMachine]
     encode_reply: EncodeReply
+    has_keys: bool = False
     new_hash: Callable[[], ContentsHash] | None = None
     holds_entries: bool = False
     version: OwnVersion | None = None
@@ -70,5 +72,5 @@ class Service(msgspec.Struct, frozen=True):
         return None if self.version is None else self.version.announced
 
 
-TABLE = Service(KeyValueMachine, encode_write_reply, new_hash=KeyspaceHash)
+TABLE = Service(KeyValueMachine, encode_write_reply, has_keys=True, new_hash=KeyspaceHash)
 """The key/value table."""

@@ -97,6 +97,9 @@ def test_the_status_of_each_node(cluster):
             "snapshot_age_ms": None,
             "snapshot_is_lost": False,
             "snapshot_has_failed": False,
+            "snapshot_refusal": "",
+            "is_embedded": False,
+            "machine": None,
             "snapshot_taking": None,
             "snapshot_receiving": None,
             "snapshot_restoring": None,
@@ -115,6 +118,7 @@ def test_the_status_of_each_node(cluster):
                     "answer_ms": 0 if server is leader and member != leader.id else None,
                     "latest_level": LATEST,
                     "is_far_behind": False,
+                    "latest_version": None,
                 }
                 for member in (1, 2, 3)
             ],
