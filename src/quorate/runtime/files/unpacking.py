@@ -250,13 +250,15 @@ def _tar_members(stream: IO[bytes]) -> Iterator[PackedFile]:
         """`tarfile` takes a damaged or missing header for the end, and so would lose files."""
 
         @classmethod
-        def frombuf(cls, buf: bytes | bytearray, encoding: str, errors: str) -> "StrictHeader":
+        def fromtarfile(cls, file: tarfile.TarFile) -> "StrictHeader":
             try:
-                return super().frombuf(buf, encoding, errors)
+                return super().fromtarfile(file)
+            except tarfile.EOFHeaderError:  # type: ignore[attr-defined]
+                raise  # a block of zeros: the true end
+            except tarfile.EmptyHeaderError:  # type: ignore[attr-defined]
+                raise _damaged("tar", "it ends too early") from None
             except tarfile.HeaderError as error:
-                if buf == bytes(tarfile.BLOCKSIZE):
-                    raise
-                raise _damaged("tar", error if buf else "it ends too early") from None
+                raise _damaged("tar", error) from None
 
     malformed = (tarfile.TarError, ValueError, IndexError, OverflowError, RecursionError)
     with (
