@@ -27,4 +27,4 @@ except ImportError:
 
     value, extend = _calculate, _extend
 else:
-    value, extend = cext.value, cext.extend
+    value, extend = cext.value, cext.extend  # type: ignore[attr-defined]
