@@ -113,6 +113,7 @@ nav:
       - Differences from Redis: reference/differences.md
       - Errors: reference/errors.md
       - Limits: reference/limits.md
+      - Platforms: reference/platforms.md
       - Python API: reference/python.md
       - Protocol: reference/protocol.md
       - Command line: reference/cli.md
