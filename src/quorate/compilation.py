@@ -33,7 +33,7 @@ def _is_outdated(folder: Path) -> bool:
 
 def _source_finder(folder: str) -> FileFinder:
     """A path hook that hides the compiled modules in the folders of this package."""
-    if not folder.startswith(f"{_PACKAGE}{os.sep}"):
+    if not (folder.startswith(f"{_PACKAGE}{os.sep}") and Path(folder).is_dir()):
         raise ImportError("another hook finds the modules of this folder")
     return FileFinder(folder, (SourceFileLoader, SOURCE_SUFFIXES))
 
