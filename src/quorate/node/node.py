@@ -477,9 +477,8 @@ class Node:
 def _new_state(service: Service, settings: NodeSettings) -> ReplicatedState[Query, Reply]:
     machine = service.new_machine()
     machine.listen()
-    return ReplicatedState(
-        machine, SessionTable(settings.sessions), latest_level=settings.levels.highest
-    )
+    sessions = SessionTable(settings.sessions, keeps_expired=not service.has_keys)
+    return ReplicatedState(machine, sessions, latest_level=settings.levels.highest)
 
 
 def _snapshot_settings(service: Service, settings: NodeSettings) -> SnapshotSettings:

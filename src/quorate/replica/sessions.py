@@ -92,13 +92,14 @@ class SessionTable:
 
     Args:
         limits: the initial limits; `restore` replaces them with those of the snapshot.
+        keeps_expired: whether `expired_session` is used. Such sessions hold their stored replies.
 
     Attributes:
         interceptor: executes each write in place of the machine. Only offline tools set it.
         entry_reply_bytes: the total length of the replies to the last entry; read-only.
     """
 
-    def __init__(self, limits: SessionLimits) -> None:
+    def __init__(self, limits: SessionLimits, *, keeps_expired: bool = False) -> None:
         self.interceptor: Interceptor | None = None
         self.entry_reply_bytes = 0
         self._limits = limits
@@ -106,7 +107,7 @@ class SessionTable:
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._id_of_owner: dict[int, int] = {}
-        self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT)  # not part of the state
+        self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT if keeps_expired else 0)
         self._all_live_until_ms = -1  # no session expires up to this time
         self._reply_bytes = 0  # stored in the sessions of clients
         self._replies = 0  # the number of those replies
