@@ -8,6 +8,7 @@ searches longer, for new examples.
 import contextlib
 import gc
 import itertools
+import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -48,6 +49,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             file_name = f"{item.path.parent.name}.{item.path.stem}"
             item.add_marker(pytest.mark.xdist_group("load" if is_load else file_name))
     limit_real_time(items)
+
+
+def pytest_sessionstart() -> None:
+    # A shell starts background jobs with SIGINT ignored, which the tests' programs would inherit.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_finish() -> None:

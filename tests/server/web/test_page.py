@@ -268,7 +268,7 @@ def test_login_over_tls_by_keyboard(browser, tmp_path):
         browser.find("h1", "The cluster serves")
         browser.find("#account", "Log out default").send_keys(Keys.TAB * 3, Keys.ENTER)
         browser.find("h1", "Snapshots")
-        browser.press(Keys.TAB * 4, Keys.ENTER, Keys.TAB, Keys.ENTER)
+        browser.press(Keys.TAB * 6, Keys.ENTER, Keys.TAB, Keys.ENTER)
         browser.find("dialog .notice.good", "has a snapshot")
         browser.press(Keys.ESCAPE)
         browser.click("#account")
