@@ -124,7 +124,8 @@ class ReplicatedRedis(Redis):
     @staticmethod
     def _replicas_sync(client: redis.Redis) -> bool:
         pipeline = client.pipeline(transaction=False).set("probe", "").delete("probe")
-        return pipeline.execute_command("WAITAOF", 1, 2, 100).execute()[-1] == [1, 2]
+        # A replica may report its sync only with the acknowledgement that it sends each second.
+        return pipeline.execute_command("WAITAOF", 1, 2, 2500).execute()[-1] == [1, 2]
 
 
 class SecureRedis(Redis):
