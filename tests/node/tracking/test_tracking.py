@@ -102,6 +102,22 @@ def test_ping_or_read_follows_the_invalidations_of_answered_writes(
     assert client.send() == [*invalidations(key), b"PONG" if request_ == "PING" else 0]
 
 
+@pytest.mark.parametrize("first", ["GET other", "PING"])
+def test_only_ping_waits_for_invalidations_when_a_write_follows_it(cluster, writer, first):
+    """The leader answers a follower's write, so that reply says nothing about the follower."""
+    client = tracking(cluster)
+    client.send("GET k")
+    cluster.holds = lambda packet: (
+        packet.to == client.server.id and not isinstance(packet.message, ForwardAnswer)
+    )
+    writer.send("SET k 1")
+    assert client.send("INCR n") == [1]
+    assert client.send(first, "INCR n") == []
+    cluster.release()
+    changed = invalidations(b"k")
+    assert client.send() == ([*changed, b"PONG", 2] if first == "PING" else [None, 2, *changed])
+
+
 def test_ping_follows_invalidations_that_take_several_turns(cluster, writer):
     client, keys = tracking(cluster), [b"%d" % number for number in range(3 * PUSHES_AT_A_TIME)]
     client.send(("EXISTS", *keys))

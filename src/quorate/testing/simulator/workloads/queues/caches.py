@@ -48,11 +48,14 @@ class _TrackedRead(NamedTuple):
     """A command of a tracking client.
 
     Attributes:
+        is_local: whether the node answers it from its own state. A transaction may go through the
+            log, and then a follower passes on the leader's reply before it has applied the entry.
         known: `Counters.known` when it was sent.
         applied: the values that the node was known to have applied by then.
     """
 
     key: str
+    is_local: bool
     known: dict[str, int]
     applied: dict[str, int]
 
@@ -60,8 +63,8 @@ class _TrackedRead(NamedTuple):
 class TrackingClient(ListeningClient):
     """Caches each counter that it reads, until that is invalidated.
 
-    Two reads, one after the other, are a barrier. The first shows that the node has applied all
-    writes that had ended before it. Their invalidations precede the reply to the second.
+    The reply to a `GET` shows that the node has applied all writes that had ended before that
+    command. Their invalidations precede the reply to any command that is sent afterwards.
     """
 
     def __init__(self, run: QueueRun, counters: Counters) -> None:
@@ -85,8 +88,9 @@ class TrackingClient(ListeningClient):
             self.break_connection()
             return
         for key in rng.choices(_COUNTERS, k=rng.choice((1, 1, 3))):
-            self._unanswered.append(_TrackedRead(key, dict(self._counters.known), self._applied))
-            self._send(rng.choice(_READS).format(key))
+            line, known = rng.choice(_READS).format(key), dict(self._counters.known)
+            self._unanswered.append(_TrackedRead(key, line.startswith("GET"), known, self._applied))
+            self._send(line)
 
     def _receive(self, reply: ReceivedReply) -> None:
         if isinstance(reply, PushReply):
@@ -112,7 +116,8 @@ class TrackingClient(ListeningClient):
     def _store(self, read: _TrackedRead, value: ReceivedReply) -> None:
         assert value is None or isinstance(value, bytes), value
         self._cache[read.key] = int(value or 0)
-        self._applied = read.known
+        if read.is_local:
+            self._applied = read.known
         for key, cached in self._cache.items():
             least = (read.known if key == read.key else read.applied)[key]
             if cached < least:
