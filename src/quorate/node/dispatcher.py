@@ -14,8 +14,8 @@ from quorate.node.backups import Backups
 from quorate.node.calls.reply_estimates import estimated_bytes
 from quorate.node.calls.request_sizes import MANY_ARGUMENTS, pending_bytes
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
+from quorate.node.commands.connection.subscriptions import continue_subscribing
 from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
-from quorate.node.commands.subscriptions import continue_subscribing
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
 from quorate.node.connections.memory import ClientMemory
@@ -23,7 +23,7 @@ from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Waiter, deadline_after
-from quorate.node.listeners import Listeners
+from quorate.node.listeners import EventListeners
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
@@ -57,7 +57,7 @@ class Dispatcher:
         waits: WaitList,
         pending: PendingRequests,
         backups: Backups,
-        listeners: Listeners,
+        listeners: EventListeners,
         memory: ClientMemory,
         connections: dict[int, Connection],
     ) -> None:

@@ -26,7 +26,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.limits import NodeLimits
-from quorate.node.listeners import Listeners
+from quorate.node.listeners import EventListeners
 from quorate.node.local.calls import LocalCalls
 from quorate.node.local.commands import LocalCommands
 from quorate.node.messages.broker import Broker
@@ -147,7 +147,7 @@ class Gateway:
             login_watch=self._login_watch,
         )
 
-    def _new_listeners(self, process: bytes) -> Listeners:
+    def _new_listeners(self, process: bytes) -> EventListeners:
         node, interest = self._node, KeyInterest()
         limits = self._limits.at_level(Since.MESSAGES)  # earlier levels have no such clients
         blocked = BlockedClients(
@@ -172,7 +172,7 @@ class Gateway:
             pushes=self._pushes,
         )
         trackers = Trackers(self._connections, interest, limits.tracking_bytes)
-        return Listeners(interest, blocked, broker, trackers)
+        return EventListeners(interest, blocked, broker, trackers)
 
     # ------------------------------------------------------------------ the state of the node
 

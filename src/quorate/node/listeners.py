@@ -30,7 +30,7 @@ commit would otherwise get the job only with the next heartbeat.
 """
 
 
-class Listeners:
+class EventListeners:
     """Gives events to the three kinds of clients.
 
     Attributes:

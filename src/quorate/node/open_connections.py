@@ -14,7 +14,7 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.stalled import stalled_connections
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
-from quorate.node.listeners import Listeners
+from quorate.node.listeners import EventListeners
 from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.parsing.parser import Parser
@@ -49,7 +49,7 @@ class OpenConnections:
         waits: WaitList,
         pending: PendingRequests,
         reads: ReadQueue,
-        listeners: Listeners,
+        listeners: EventListeners,
         memory: ClientMemory,
         login_watch: LoginWatch,
     ) -> None:

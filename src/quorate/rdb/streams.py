@@ -19,10 +19,10 @@ from quorate.protocol.stream_ids import ID_BYTES, MAX_ID_PART, MIN_ID, make_id, 
 from quorate.rdb.packed import PackingError, listpack
 from quorate.rdb.scanner import Scanner
 from quorate.rdb.values import (
-    Delivery,
     EntryItem,
     GroupItem,
     HistoryItem,
+    PendingRow,
     StreamItem,
     consumer_items,
 )
@@ -174,7 +174,7 @@ class _GroupPending:
                 pause_point()
         self._are_taken = bytearray(len(self._counts))
 
-    def take(self, count: int) -> Iterator[Delivery]:
+    def take(self, count: int) -> Iterator[PendingRow]:
         """Reads this many ids, and yields their entries."""
         for _ in range(count):
             entry_id = self._scanner.take(ID_BYTES)

@@ -23,7 +23,7 @@ RawId = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 """A counter or a time of a stream."""
 
-Delivery = tuple[RawId, Count, Count]
+PendingRow = tuple[RawId, Count, Count]
 """A pending entry: its id, the time of its last delivery, and the number of its deliveries."""
 
 
@@ -66,7 +66,7 @@ class ConsumerItem(_Item, frozen=True, tag=4):
     name: bytes
     seen_ms: Count
     active_ms: Count | None
-    pending: list[Delivery]
+    pending: list[PendingRow]
 
 
 StreamItem = EntryItem | HistoryItem | GroupItem | ConsumerItem
@@ -142,7 +142,11 @@ def parts_of(
 
 
 def consumer_items(
-    group: bytes, name: bytes, seen_ms: int, active_ms: int | None, pending: Iterable[Delivery]
+    group: bytes,
+    name: bytes,
+    seen_ms: int,
+    active_ms: int | None,
+    pending: Iterable[PendingRow],
 ) -> Iterator[ConsumerItem]:
     """Yields a consumer with its pending entries, in one or more items."""
     parts = parts_of(pending, lambda _: 0)

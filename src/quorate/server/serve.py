@@ -43,7 +43,7 @@ def run_server(config: ServerConfig, environment: ServerEnvironment) -> None:
 
 
 class _Server:
-    """The `Host` of a node that has its process to itself."""
+    """The `NodeHost` of a node that has its process to itself."""
 
     def __init__(self, config: ServerConfig, environment: ServerEnvironment) -> None:
         self._config = config

@@ -11,7 +11,7 @@ The traits (`node.traits`) follow syntax, flags and summary. The function gets a
 and the arguments as bytes; if the syntax has optional ones, it takes any number. It returns a
 reply, a request or a wait (`CommandResult`), or raises a `CommandError`.
 
-A command that takes a password also needs a rule in `connections.shown_arguments`, which hides
+A command that takes a password also needs a rule in `calls.shown_arguments`, which hides
 passwords from `SLOWLOG` and `MONITOR`. Those rules go by name, because they also have to work
 inside a batch that cannot be parsed.
 """

@@ -17,7 +17,7 @@ from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.listeners import Listeners
+from quorate.node.listeners import EventListeners
 from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView, Overview
@@ -91,7 +91,7 @@ class GatewayParts:
         slow_writes: SlowWrites,
         memory: ClientMemory,
         connections: dict[int, Connection],
-        listeners: Listeners,
+        listeners: EventListeners,
     ) -> None:
         self.parser = parser
         self.authorizer = authorizer

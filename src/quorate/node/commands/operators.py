@@ -4,11 +4,11 @@ The list names what is allowed. None of these commands writes through the log, s
 arrives on the port can reach the program's state machine.
 """
 
-from quorate.node.commands.administration import ADMINISTRATION
-from quorate.node.commands.backup import BACKUPS
-from quorate.node.commands.cluster import DISCOVERY
-from quorate.node.commands.connection import CONNECTION
-from quorate.node.commands.login import LOGIN
+from quorate.node.commands.cluster.administration import ADMINISTRATION
+from quorate.node.commands.cluster.backup import BACKUPS
+from quorate.node.commands.cluster.discovery import DISCOVERY
+from quorate.node.commands.connection.basics import CONNECTION
+from quorate.node.commands.connection.login import LOGIN
 from quorate.node.parsing.table import CommandTable
 
 OPERATOR_TABLE = CommandTable(

@@ -64,7 +64,7 @@ class Queue:
 
     @property
     def has_local_part(self) -> bool:
-        """Whether this node executes a part of the transaction itself (`commands.transactions`)."""
+        """Whether this node executes a part itself (`commands.connection.transactions`)."""
         return bool(self.local_calls) or self.selected is not None
 
     def database_or(self, database: int | None) -> int | None:

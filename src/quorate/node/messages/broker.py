@@ -18,7 +18,7 @@ from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.limits import NodeLimits
 from quorate.node.messages.absent_nodes import AbsentNodes
-from quorate.node.messages.delivery import Delivery
+from quorate.node.messages.delivery import MessageDelivery
 from quorate.node.messages.master_switch import SWITCH_TOPIC, master_switch
 from quorate.node.messages.own_rows import OwnRows
 from quorate.node.messages.subscriber import (
@@ -88,7 +88,7 @@ class Broker:
         self._waits = waits
         self._pushes = pushes
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
-        self._delivery = Delivery(meter.subscriptions)
+        self._delivery = MessageDelivery(meter.subscriptions)
         self._absent = AbsentNodes(replica.raft, pending.node_writes, overview.election_timeout_us)
         self._rows = OwnRows(
             replica.raft.me,

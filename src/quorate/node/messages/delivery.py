@@ -27,7 +27,7 @@ Action = Callable[[int], int]
 """Takes the present time, and returns how many pushes it has made."""
 
 
-class Delivery:
+class MessageDelivery:
     """The subscribers of one node by topic, and the messages that are on their way to them.
 
     Args:

@@ -1,8 +1,8 @@
 """The message by which a Sentinel tells its clients to use another master.
 
 A client such as Jedis subscribes on every sentinel, and changes its master only for this message.
-Each node names itself as the master (`commands.sentinel`). So when a node has lost its subscribers,
-each other node sends the message to its own ones. It does not go through the log.
+Each node names itself as the master (`commands.server.sentinel`). So when a node has lost its
+subscribers, each other node sends the message to its own ones. It does not go through the log.
 """
 
 from typing import Final

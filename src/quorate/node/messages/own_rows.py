@@ -21,7 +21,7 @@ from quorate.kv.data.events import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.messages.delivery import Delivery
+from quorate.node.messages.delivery import MessageDelivery
 from quorate.node.messages.subscriber import Subscriber, SubscriptionChange, leaving
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
 from quorate.node.requests.pending import PendingRequests
@@ -72,7 +72,7 @@ class OwnRows:
         node: int,
         process: bytes,
         pending: PendingRequests,
-        delivery: Delivery,
+        delivery: MessageDelivery,
         *,
         on_change: OnChange,
         on_loss: Callable[[int], None],

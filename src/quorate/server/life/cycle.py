@@ -6,7 +6,7 @@ data: an operator heals it (`healing`), or it finds that its cluster exists (`re
 run follows at once.
 
 Nothing here changes the process: signals, limits, the garbage collector, the event loop's exception
-handler and the setup of logging belong to the `Host`.
+handler and the setup of logging belong to the `NodeHost`.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from quorate.server.life import healing, rejoining
 from quorate.server.life.client_port import accepting_clients, listening_locally
 from quorate.server.life.clock_exchange import reading_clocks
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
-from quorate.server.life.host import Host
+from quorate.server.life.host import NodeHost
 from quorate.server.life.start_log import log_address_advice, log_start, log_warnings
 from quorate.server.life.upkeep import Upkeep
 from quorate.server.ports.listening import Listeners, listen
@@ -83,7 +83,7 @@ class LifeCycle:
         self,
         config: ServerConfig,
         service: Service,
-        host: Host,
+        host: NodeHost,
         environment: ServerEnvironment = REAL_ENVIRONMENT,
     ) -> None:
         self.stop = StopRequest()

@@ -6,7 +6,7 @@ from typing import Protocol
 from quorate.server.running_node import RunningNode
 
 
-class Host(Protocol):
+class NodeHost(Protocol):
     """The part of a node's life that differs between a server and a program."""
 
     def attached(self, running: RunningNode) -> AbstractContextManager[None]:

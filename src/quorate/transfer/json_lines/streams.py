@@ -6,10 +6,10 @@ from typing import Any
 
 from quorate.protocol.stream_ids import MIN_ID, format_id, make_id
 from quorate.rdb.values import (
-    Delivery,
     EntryItem,
     GroupItem,
     HistoryItem,
+    PendingRow,
     StreamItem,
     consumer_items,
 )
@@ -102,7 +102,7 @@ class StreamLines:
         )
 
 
-def _delivery(entry: _Object, where: str) -> Delivery:
+def _delivery(entry: _Object, where: str) -> PendingRow:
     time_ms, count = _number(entry, where, "delivered_at_ms"), _number(entry, where, "deliveries")
     return _id(entry, where, "id"), time_ms, count
 

@@ -9,7 +9,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.cluster.orders import not_leader_error
 from quorate.node.commands.context import NodeContext
-from quorate.node.commands.server import request_snapshot
+from quorate.node.commands.server.basics import request_snapshot
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait

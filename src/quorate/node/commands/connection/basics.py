@@ -5,8 +5,8 @@ from typing import Final
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import CommandError
 from quorate.node.calls.requests import EMPTY_QUERY, Read
+from quorate.node.commands.connection.subscriptions import ping_as_subscriber
 from quorate.node.commands.context import NodeContext
-from quorate.node.commands.subscriptions import ping_as_subscriber
 from quorate.node.connections.state import ConnectionState
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait

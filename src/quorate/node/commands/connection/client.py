@@ -6,7 +6,7 @@ from functools import partial
 from quorate.kv.errors import CommandError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
-from quorate.node.commands import tracking
+from quorate.node.commands.connection import tracking
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name

@@ -1,0 +1,1 @@
+"""Quorate's commands about the cluster: its state, its members and backups."""

@@ -1,0 +1,1 @@
+"""The commands that set or use the state of one connection."""

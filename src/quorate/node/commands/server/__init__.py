@@ -1,0 +1,1 @@
+"""Redis's commands about a server: its state, settings, users and monitoring."""

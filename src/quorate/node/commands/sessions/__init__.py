@@ -1,0 +1,1 @@
+"""The commands with which Quorate's own clients continue on another node."""
