@@ -81,21 +81,23 @@ def with_drafts(offered, *, level, drafts=(2, 2, 2)):
     ("offered", "drafts", "level", "step", "node"),
     [
         ((6, 6, 6), (2, 2, 0), 6, "restart", 3),
-        ((7, 7, 7), (2, 1, 2), 6, "restart", 2),
+        ((6, 6, 6), (2, 1, 2), 6, "restart", 2),
         ((6, 6, 6), (2, 2, 2), 1, "raise-level", None),
         ((6, 6, 6), (2, 2, 2), 6, "done", None),
-        ((7, 7, 7), (2, 2, 2), 6, "raise-level", None),
         ((7, 7, 7), (2, 2, 2), 7, "done", None),
     ],
 )
-def test_a_draft_is_a_step_only_if_it_is_previewed(offered, drafts, level, step, node):
+def test_a_draft_is_no_step(offered, drafts, level, step, node):
     verdict = with_drafts(offered, level=level, drafts=drafts).judge(release=DRAFT)
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
 
 
-def test_all_nodes_have_to_preview_a_draft():
-    (obstacle,) = with_drafts((7, 6, 7), level=6).judge(release=DRAFT).obstacles
-    assert obstacle.startswith("node 2 does not offer level 7, which is a draft: start all nodes")
+def test_a_draft_is_earlier_than_the_release_of_its_level():
+    release = Release("0.1.0", Levels(1, 7))
+    verdict = with_drafts((7, 6, 7), level=6, drafts=(0, 2, 0)).judge(release=release)
+    assert (verdict.is_safe, verdict.step, verdict.node) == (True, "restart", 2)
+    verdict = with_drafts((7, 7, 7), level=7).judge(release=release)
+    assert (verdict.is_safe, verdict.step) == (False, "other-release")
 
 
 @pytest.mark.parametrize("node", [None, 2])

@@ -102,7 +102,7 @@ def test_new_fields_are_appended_to_the_hello_of_the_first_release() -> None:
     mine = msgspec.structs.replace(THEM, levels=Levels(1, 7), features=("a new kind of frame",))
     fields = msgspec.msgpack.decode(encode_hello(mine))
     known = msgspec.msgpack.decode(HELLO_OF_THE_FIRST_RELEASE)
-    appended = [[1, 7, 0, False], ["a new kind of frame"], None, None, 0, 0, None, {}, None, False]
+    appended = [[1, 7, 0], ["a new kind of frame"], None, None, 0, 0, None, {}, None, False]
     assert fields == [*known, *appended]
     assert decode_hello(encode_hello(mine)) == mine
 
@@ -142,8 +142,8 @@ def test_another_draft_is_refused_only_when_its_level_is_in_force(
     assert refuse_reason(theirs, at_level_7, **NEVER_MET) == reason
 
 
-def test_the_same_draft_is_accepted_whether_it_is_previewed_or_not() -> None:
-    mine = msgspec.structs.replace(ME, levels=Levels(7, 7, draft=1, previews=True))
+def test_the_same_draft_is_accepted() -> None:
+    mine = msgspec.structs.replace(ME, levels=Levels(7, 7, draft=1))
     theirs = msgspec.structs.replace(THEM, levels=Levels(1, 7, draft=1))
     assert decode_hello(encode_hello(mine)) == mine
     assert refuse_reason(mine, theirs, **MET) is None

@@ -108,9 +108,10 @@ def judge(
         step, found = "restart", obstacles(earlier, later, node)
         notes = _notes_on_restart(members, node)
     else:
+        offered = offered_level(members)
         if members and all(member.release == "this" for member in members):
-            step = "done" if level == offered_level(members) else "raise-level"
-        found = obstacles(earlier, later, None) or _unconfirmed(states, later, members)
+            step = "done" if level == offered else "raise-level"
+        found = obstacles(earlier, later, None) or _unconfirmed(states, later, offered)
     blocking, others = sort_findings(states, node)
     found = list(dict.fromkeys([*found, *blocking]))
     return UpgradeVerdict(
@@ -126,7 +127,7 @@ def judge(
 
 
 def offered_level(members: Sequence[MemberReport]) -> int:
-    """Returns the latest level that a member offers: a draft only with `--preview-level`."""
+    """Returns the latest level that a member offers: a draft only if it is in force."""
     return max((member.latest_level or 1 for member in members), default=1)
 
 
@@ -212,20 +213,12 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
     return []
 
 
-def _unconfirmed(
-    states: Sequence[MemberState], seen: Survey, members: Sequence[MemberReport]
-) -> list[str]:
+def _unconfirmed(states: Sequence[MemberState], seen: Survey, level: int) -> list[str]:
     """Lists the members, learners included, from which the leader has no offer of the level."""
-    level = offered_level(members)
     found = []
-    for state, member in zip(states, members, strict=True):
+    for state in states:
         if state.problem:
             found.append(describe_problem(state, seen))
-        elif member.latest_level != level:
-            found.append(
-                f"node {member.id} does not offer level {level}, which is a draft: start all "
-                "nodes with --preview-level, or all without it"
-            )
         elif state.member.latest_level != level:
-            found.append(f"the leader has not heard yet which level node {member.id} knows")
+            found.append(f"the leader has not heard yet which level node {state.member.id} knows")
     return found

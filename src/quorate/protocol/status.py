@@ -287,8 +287,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
         peer_sockets: where it listens for other nodes.
         election_timeout_ms: its `--election-timeout-ms`; 0 from an earlier release.
         level: the cluster's feature level, as far as the node has applied the log.
-        latest_level: the latest feature level that it offers. It offers a draft only with
-            `--preview-level`, or if the draft is in force.
+        latest_level: the latest feature level that it offers. It offers a draft only if that is
+            in force.
         build: `compiled` or `interpreted`.
         tls_mode: `off`, `allow`, `prefer` or `require`.
         certificates: the certificates in use, its own first; empty without TLS.

@@ -3,7 +3,8 @@
 - Its *levels* are the feature levels that it knows (`protocol.levels`). Nodes without a common
   level refuse each other.
 - A *draft* is a level that is not released yet. Its rules may still change, so it has a number that
-  rises with each change. Two drafts of one level count as two different levels.
+  rises with each change. Two drafts of one level count as two different levels, and so do a draft
+  and the released level. Only a new cluster gets a draft.
 - A *feature* is the name of an extension of the protocol between nodes: another kind of frame or
   message, or a field that must not be ignored. **It is used only towards a node that has announced
   it** (`PeerConnection.hello`). A feature never changes what an entry does, and its name never
@@ -26,18 +27,16 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
         lowest: the first of them.
         highest: the last of them.
         draft: the number of the draft of `highest`; 0 if that level is released.
-        previews: whether the operator lets an existing cluster be raised to that draft.
     """
 
     lowest: _Level
     highest: _Level
     draft: int = 0
-    previews: bool = False
 
     @property
     def offered(self) -> int:
         """The latest level to which an existing cluster may be raised."""
-        return self.highest - 1 if self.draft and not self.previews else self.highest
+        return self.highest - 1 if self.draft else self.highest
 
     def draft_of(self, level: int) -> int:
         """Returns the number of the draft of a level; 0 if the level is released."""
@@ -76,11 +75,8 @@ def describe_rules(level: int, draft: int) -> str:
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a node that announces none."""
 
-LEVELS = Levels(1, 7, draft=6)
-"""The levels of this release. Raise `draft` with each change of what an entry does at level 7."""
-
-PREVIEW_LEVELS = msgspec.structs.replace(LEVELS, previews=True)
-"""What a node announces with `--preview-level`."""
+LEVELS = Levels(1, 7)
+"""The levels of this release. The next one begins as `Levels(1, 8, draft=1)`."""
 
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""

@@ -130,10 +130,6 @@ def report(node, level, latest_level, last_applied=5):
     )
 
 
-PREVIEW = (
-    "The cluster has level 6. To use what level 7 adds, start node 2 with this release and "
-    "--preview-level, then run `quorate member raise-level`."
-)
 INSTALL = (
     "The cluster has level 1. To use what level 2 adds, install the latest release on node 2, 3, "
     "then run `quorate member raise-level`."
@@ -149,7 +145,6 @@ INSTALL = (
         ([report(1, 1, 1), report(2, 1, 1)], None),
         ([report(1, 1, 2, last_applied=0)], None),
         ([], None),
-        ([report(1, 6, 7), report(2, 6, 6)], PREVIEW),
     ],
 )
 def test_advice_on_the_level(reports, advice):

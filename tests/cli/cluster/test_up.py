@@ -79,11 +79,8 @@ def test_max_raft_state_reaches_the_nodes(tmp_path):
         eventually(has_short_log, "a snapshot has replaced the log")
 
 
-@pytest.mark.parametrize(
-    "options", [(), pytest.param(("--preview-level",), marks=pytest.mark.long)]
-)
-def test_new_cluster_has_the_latest_level(tmp_path, options):
-    options = ("--base-port", free_base_port(), "--nodes", 1, *options)
+def test_new_cluster_has_the_latest_level(tmp_path):
+    options = ("--base-port", free_base_port(), "--nodes", 1)
     with up("--dir", tmp_path, *options) as running:
         server = running.wait_until_ready()
         assert asyncio.run(ask_status(server, timeout_s=HANG_S)).level == LEVELS.highest

@@ -1,4 +1,4 @@
-"""Nodes and data of another draft of the latest level are refused, and stay as they are."""
+"""Nodes and data with other rules for the latest level are refused, and stay as they are."""
 
 import sys
 
@@ -7,35 +7,39 @@ import redis
 from tests.support.eventually import eventually
 from tests.support.machines import QUORATE
 
-from quorate.wire.announcement import LEVELS
+from quorate.wire.announcement import LEVELS, describe_rules
 
 pytestmark = pytest.mark.processes
 
-_NEXT_DRAFT = f"""
+_OTHER_DRAFT = f"""
 from quorate.wire import announcement
 announcement.LEVELS = announcement.Levels(1, {LEVELS.highest}, draft={LEVELS.draft + 1})
 from quorate.cli.main import main
 main()
 """
-NEXT_DRAFT = (sys.executable, "-P", "-c", _NEXT_DRAFT)
-THIS, NEXT = (f"draft {LEVELS.draft + later} of level {LEVELS.highest}" for later in (0, 1))
+OTHER_DRAFT = (sys.executable, "-P", "-c", _OTHER_DRAFT)
+THIS, OTHER = (describe_rules(LEVELS.highest, LEVELS.draft + more) for more in (0, 1))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_snapshot", [False, True])
-def test_data_directory(machines, has_snapshot):
+@pytest.mark.parametrize("is_written_here", [False, True])
+def test_data_directory(machines, has_snapshot, is_written_here):
+    programs = [(QUORATE, THIS), (OTHER_DRAFT, OTHER)]
+    (writer, written), (reader, known) = programs if is_written_here else reversed(programs)
+    machines.program = writer
     (node,) = machines.found(1)
     with redis.Redis(port=node.port) as client:
         client.set("k", "v")
     if has_snapshot:
         assert machines.quorate("snapshot", f"--servers={node.client}").returncode == 0
     node.stop()
-    node.program = NEXT_DRAFT
+    node.program = reader
     node.start()
     assert node.wait() == 1
-    error = f"quorate: error: the data has {THIS}, and this release knows {NEXT}: use the release"
+    error = f"quorate: error: the data has {written}, and this release knows {known}: use the"
     assert node.log.splitlines()[-1].startswith(error)
-    node.program = QUORATE
+    node.program = writer
     node.start()
     machines.wait_until_serving([node])
     with redis.Redis(port=node.port) as client:
@@ -44,7 +48,7 @@ def test_data_directory(machines, has_snapshot):
 
 @pytest.mark.long
 def test_backup_and_new_member(machines, tmp_path):
-    machines.program = NEXT_DRAFT
+    machines.program = OTHER_DRAFT
     (node,) = machines.found(1)
     backup = tmp_path / "backup.tar"
     assert machines.quorate("backup", backup, f"--servers={node.client}").returncode == 0
@@ -57,5 +61,5 @@ def test_backup_and_new_member(machines, tmp_path):
     newcomer.start(f"--join={node.client}")
     machines.wait_until_up(newcomer)
     machines.run_member("add", newcomer.client, "--learner", "--timeout=1", servers=[node])
-    refusal = f"node 2 knows {THIS} and node 1 runs {NEXT}"
+    refusal = f"node 2 knows {THIS} and node 1 runs {OTHER}"
     eventually(lambda: refusal in node.log and refusal in newcomer.log, "both log the refusal")

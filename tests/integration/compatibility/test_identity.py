@@ -24,14 +24,14 @@ def test_a_mixed_founding_gets_its_identity_with_level_7(machines, release_of_le
     for node in nodes:
         node.stop()
         node.program = QUORATE
-        node.start("--preview-level")
+        node.start()
     machines.wait_until_serving(nodes)
     leader = machines.leader(nodes)
     eventually(lambda: {m.latest_level for m in leader.status().members} == {7}, "all are heard")
     absent = next(node for node in nodes if node is not leader)  # it learns it from a hello
     absent.kill()
     machines.member("raise-level", servers=[leader])
-    absent.start("--preview-level")
+    absent.start()
     machines.wait_until_serving(nodes)
     eventually(lambda: "" not in identities(nodes), "all have an identity")
     (identity,) = identities(nodes)

@@ -30,7 +30,7 @@ def node(machines):
     return machine
 
 
-def start(node, answers, *options):
+def start(node, answers):
     """Returns the status when the node has applied its log."""
 
     def status_if_caught_up():
@@ -38,7 +38,7 @@ def start(node, answers, *options):
         return status if status and status.last_index == status.last_applied > last else None
 
     last = answers["last_index"]
-    node.start(*options)
+    node.start()
     return eventually(status_if_caught_up, "the node has applied its log")
 
 
@@ -60,7 +60,6 @@ def check_everything(node, answers):
 def test_all_data_and_the_level_are_kept(node, answers):
     status = start(node, answers)
     assert status.snapshot_index == answers["snapshot_index"] < answers["last_index"]
-    assert send(node, "QUORATE.LEVEL RAISE") == ["The cluster has the latest level"]
     assert status.level == 6
     check_everything(node, answers)
 
@@ -80,7 +79,7 @@ def test_the_release_opens_the_directory_again(node, answers, release_of_level_6
 
 @pytest.mark.long
 def test_all_data_is_kept_at_the_next_level(node, answers):
-    start(node, answers, "--preview-level")
+    start(node, answers)
     assert send(node, "QUORATE.LEVEL RAISE", "BGSAVE")[0] == "OK"
     eventually(lambda: node.status().level == LEVELS.highest, "the level is raised")
     check_everything(node, answers)

@@ -18,4 +18,4 @@ def test_level_not_raised(cluster):
     cluster.wait_until_serving([node])
     observe(node).sees("level-not-raised")
     cluster.member("raise-level")
-    observe(node).sees_end("level-not-raised")  # although a draft is still higher
+    observe(node).sees_end("level-not-raised")

@@ -80,7 +80,7 @@ def _upgrade(cluster, level):
 
 
 @pytest.mark.long
-def test_cluster_of_level_6_gets_the_draft(tmp_path, release_of_level_6):
+def test_cluster_of_level_6_gets_the_latest_level(tmp_path, release_of_level_6):
     with Machines(tmp_path / "machines", release_of_level_6, PATIENT_FOLLOWERS) as cluster:
         one, two, three = members = cluster.found(3, options=[SHORT_LOG])
         with RollingChange(cluster, "up") as upgrade:
@@ -89,15 +89,14 @@ def test_cluster_of_level_6_gets_the_draft(tmp_path, release_of_level_6):
             upgrade.lead(one)  # a new node leads old nodes
             upgrade.run(two, QUORATE)
             upgrade.run(one, release_of_level_6)  # and goes back
-            upgrade.run(one, QUORATE, "--preview-level")
-            upgrade.run(three, QUORATE, "--preview-level")
-            assert "--preview-level" in cluster.member_fails("raise-level")
-            upgrade.run(two, QUORATE, "--preview-level")
+            upgrade.run(three, QUORATE)
+            assert "member 1 does not know level" in cluster.member_fails("raise-level")
+            upgrade.run(one, QUORATE)
             assert _next_step(cluster) == "raise-level"
             assert cluster.member("raise-level") == f"the cluster has level {LEVELS.highest}"
             upgrade.wait_for_appends(300)
 
-            upgrade.run(one, QUORATE)  # the option is not needed any more
+            upgrade.run(one, QUORATE)
             upgrade.lead(one)
             upgrade.join(four := cluster.new(4), QUORATE)
             assert _next_step(cluster) == "done"
@@ -112,13 +111,13 @@ def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_o
 
     with Machines(tmp_path / "machines", QUORATE, PATIENT_FOLLOWERS) as cluster:
         *_, three = members = cluster.found(3, prepare=install)
+        with redis.Redis(port=three.port) as client:
+            client.set("k", "v")
         three.stop()
         three.program = QUORATE
         three.start()
         cluster.wait_until_serving(members)
-        assert _next_step(cluster) == "done"
-        assert cluster.member("raise-level").startswith("the cluster already has the latest")
-        assert "raise-level" not in cluster.quorate("status", f"--servers={three.client}").stdout
+        assert _next_step(cluster) == "raise-level"
         assert {status.level for status in cluster.statuses(members)} == {6}
 
 

@@ -7,12 +7,11 @@ from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import SnapshotSettings
-from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS, Levels
+from quorate.wire.announcement import LEVELS, Levels
 
 LATEST = LEVELS.highest
-RELEASED = LEVELS.offered
-LAST_RELEASE = Levels(1, RELEASED)
-OTHER_DRAFT = msgspec.structs.replace(PREVIEW_LEVELS, draft=LEVELS.draft + 1)
+PREVIOUS = LATEST - 1
+DRAFT = Levels(1, LATEST, draft=1)
 
 
 def use_levels(cluster, levels):
@@ -115,7 +114,7 @@ def test_silent_member_may_have_the_earlier_release(unused):
     restart(unused, unused[3])
     unused.crash(unused[3])
     unused.run(SECOND)
-    assert unused.run_until_led().node.level.latest_of(3) == RELEASED
+    assert unused.run_until_led().node.level.latest_of(3) == LATEST
     restart(unused, unused[2])
     assert levels(unused) == {1}
     unused.restart(unused[3])
@@ -197,7 +196,7 @@ def test_commands_wait_on_a_follower_that_has_only_the_first_entry():
 
 
 def test_operator_raises_the_level(cluster):
-    use_levels(cluster, PREVIEW_LEVELS)
+    use_levels(cluster, LEVELS)
     for server in list(cluster.up):
         restart(cluster, server)
     assert levels(cluster) == {1}
@@ -231,7 +230,7 @@ def test_nothing_to_raise():
 
 
 def test_write_is_repeated_after_the_level_was_raised(cluster):
-    use_levels(cluster, PREVIEW_LEVELS)
+    use_levels(cluster, LEVELS)
     for server in list(cluster.up):
         restart(cluster, server)
     client = cluster.leader.connect()
@@ -254,19 +253,19 @@ def test_member_that_is_behind(cluster):
         cluster.run(SECOND)
         leader = cluster.leader
     reply = ask(cluster, leader.connect(), "QUORATE.LEVEL", "RAISE")
-    assert f"member 3 does not know level {RELEASED}" in str(reply)
+    assert f"member 3 does not know level {LATEST}" in str(reply)
     status = leader.node.status()
-    assert (status.level, status.latest_level) == (1, RELEASED)
+    assert (status.level, status.latest_level) == (1, LATEST)
     assert {member.id: member.latest_level for member in status.members} == {
-        1: RELEASED,
-        2: RELEASED,
+        1: LATEST,
+        2: LATEST,
         3: 1,
     }
 
 
 def test_wrong_clocks(cluster):
     """Nodes compare their clocks when they connect, so a restart is needed after the correction."""
-    use_levels(cluster, PREVIEW_LEVELS)
+    use_levels(cluster, LEVELS)
     cluster.set_clock_errors({1: 10_000, 2: -10_000})
     for server in list(cluster.up):
         restart(cluster, server)
@@ -307,44 +306,42 @@ def raise_level(cluster):
     return reply
 
 
-def test_existing_cluster_gets_a_draft_only_if_all_members_preview_it(cluster):
-    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+def test_existing_cluster_is_not_raised_to_a_draft(cluster):
+    restart_with(cluster, DRAFT, DRAFT, DRAFT)
     assert raise_level(cluster) == b"OK"
     assert raise_level(cluster) == b"The cluster has the latest level"
-    assert {server.node.status().latest_level for server in cluster.up} == {RELEASED}
-    restart_with(cluster, PREVIEW_LEVELS, LEVELS, PREVIEW_LEVELS)
-    assert "start all members with this release and --preview-level" in str(raise_level(cluster))
-    assert levels(cluster) == {RELEASED}
-    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, PREVIEW_LEVELS)
+    assert levels(cluster) == {PREVIOUS}
+    assert {server.node.status().latest_level for server in cluster.up} == {PREVIOUS}
+
+
+def test_member_with_a_draft_holds_the_released_level_back(cluster):
+    restart_with(cluster, LEVELS, DRAFT, LEVELS)
+    assert f"member 2 does not know level {LATEST}" in str(raise_level(cluster))
+    assert levels(cluster) == {1}
+
+
+def test_member_with_a_draft_of_the_next_level_holds_nothing_back(cluster):
+    restart_with(cluster, LEVELS, Levels(1, LATEST + 1, draft=1), LEVELS)
     assert raise_level(cluster) == b"OK"
     assert levels(cluster) == {LATEST}
 
-    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+
+def test_new_cluster_gets_a_draft():
+    cluster = Cluster(levels=DRAFT)
+    cluster.run_until_led()
+    cluster.run(SECOND)
     assert levels(cluster) == {LATEST}
     assert {server.node.status().latest_level for server in cluster.up} == {LATEST}
-    assert raise_level(cluster) == b"The cluster has the latest level"
 
 
-def test_members_with_different_drafts_keep_the_released_level(cluster):
-    restart_with(cluster, LEVELS, LEVELS, LEVELS)
-    raise_level(cluster)
-    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, OTHER_DRAFT)
-    reply = str(raise_level(cluster))
-    assert f"draft {LEVELS.draft} of level {LATEST}" in reply
-    assert f"draft {OTHER_DRAFT.draft} of level {LATEST}" in reply
-    assert levels(cluster) == {RELEASED}
-
-
-@pytest.mark.parametrize("third", [LAST_RELEASE, OTHER_DRAFT])
-def test_new_cluster_with_a_member_that_lacks_the_draft_stays_without_it(third):
+@pytest.mark.parametrize("third", [Levels(1, PREVIOUS), DRAFT])
+def test_new_cluster_takes_only_rules_that_all_members_know(third):
     cluster = Cluster(levels=third)
     use_levels(cluster, LEVELS)
     for node in (1, 2):
         cluster.reboot(cluster[node])
     cluster.run_until_led()
     cluster.run(SECOND)
-    assert levels(cluster) == {RELEASED}
+    assert levels(cluster) == {PREVIOUS}
     restart_with(cluster, LEVELS, LEVELS, LEVELS)
-    assert levels(cluster) == {RELEASED}
-    restart_with(cluster, PREVIEW_LEVELS, PREVIEW_LEVELS, PREVIEW_LEVELS)
     assert levels(cluster) == {LATEST}

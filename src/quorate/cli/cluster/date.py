@@ -18,7 +18,6 @@ from quorate.node.findings.durations import format_duration
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import wall_clock_ms
-from quorate.wire.announcement import LEVELS
 
 
 @click.command()
@@ -85,7 +84,7 @@ async def _run(
         raise CommandFailure(
             f"nothing was changed: if the clocks are right, use {' or '.join(effects)}"
         )
-    click.echo(f"{option} {effects[option]}")
+    click.echo(f" {effects[option]}")
     arguments = (option.removeprefix("--").upper(), by_ms)
     order = LeaderOrder(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
     status = await carry_out(order, leader)
@@ -160,10 +159,8 @@ def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
         if is_behind
         else "Until then, let keys expire after a time (EX, EXPIRE), not at a date (EXAT, EXPIREAT)"
     )
-    is_draft = LEVELS.draft_of(Since.DATE_CORRECTION)
-    option = " and --preview-level" if is_draft else ""
     return (
         f"the cluster has level {level}, and a correction needs level {Since.DATE_CORRECTION}: "
-        f"start the nodes one by one with this release{option}, run `quorate member raise-level`, "
+        f"start the nodes one by one with this release, run `quorate member raise-level`, "
         f"and then `quorate date --correct`. {meanwhile}"
     )

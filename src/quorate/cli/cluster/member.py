@@ -242,14 +242,10 @@ async def transfer(leader: LeaderClient, *, node: int | None) -> str:
 async def raise_level(leader: LeaderClient) -> str:
     """Raises the feature level, which turns on the features of the current release.
 
-    All nodes need this release first. Nodes of earlier releases cannot come back afterwards. A
-    level that is still a draft needs `quorate serve --preview-level` on all nodes.
+    All nodes need this release first. Nodes of earlier releases cannot come back afterwards.
     """
     if LEVEL_RAISE.is_done(before := await leader.status()):
-        text = f"the cluster already has the latest level, {before.level}"
-        if before.level < before.draft_level:
-            text += f"; level {before.draft_level} is a draft, for nodes with --preview-level"
-        return text
+        return f"the cluster already has the latest level, {before.level}"
     status = await carry_out(LEVEL_RAISE, leader)
     return f"the cluster has level {status.level}"
 

@@ -30,7 +30,6 @@ from quorate.node.findings.summary import summarize
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.net.local_ports import is_listening
-from quorate.wire.announcement import LEVELS
 
 
 @click.command()
@@ -211,13 +210,9 @@ def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
     behind = ", ".join(str(node) for node, (_, its_latest) in known.items() if its_latest < latest)
     if level >= latest or not behind:
         return None
-    if LEVELS.draft_of(latest):
-        first = f"start node {behind} with this release and --preview-level, then "
-    else:
-        first = f"install the latest release on node {behind}, then "
     return (
-        f"The cluster has level {level}. To use what level {latest} adds, {first}run "
-        "`quorate member raise-level`."
+        f"The cluster has level {level}. To use what level {latest} adds, install the latest "
+        f"release on node {behind}, then run `quorate member raise-level`."
     )
 
 

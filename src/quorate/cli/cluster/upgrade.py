@@ -135,7 +135,7 @@ def _print(verdict: UpgradeVerdict, release: Release) -> None:
     levels = release.levels
     draft = f", the last as draft {levels.draft}" if levels.draft else ""
     click.echo(f"This release is {release.version} and knows {levels}{draft}.{level}")
-    for line in _advice(verdict, release) if verdict.is_safe else _refusal(verdict):
+    for line in _advice(verdict) if verdict.is_safe else _refusal(verdict):
         click.echo(line)
     if verdict.findings:
         click.echo("\nOther findings:")
@@ -156,7 +156,7 @@ def _row(member: MemberReport) -> Row:
     return ["-" if value is None else str(value) for value in values]
 
 
-def _advice(verdict: UpgradeVerdict, release: Release) -> Iterator[str]:
+def _advice(verdict: UpgradeVerdict) -> Iterator[str]:
     if verdict.step == "restart":
         yield f"Safe: node {verdict.node} can be stopped now."
         yield from verdict.notes
@@ -168,8 +168,6 @@ def _advice(verdict: UpgradeVerdict, release: Release) -> Iterator[str]:
         yield f"Safe: all nodes have this release, and can get level {level}."
         yield "Next: take a backup with `quorate backup`, then run `quorate member raise-level`."
         yield "There is no way back to the earlier release after that."
-        if release.levels.draft_of(level):
-            yield f"Level {level} is a draft: later releases may not open its data."
     else:
         yield "Nothing is left to do: all nodes have this version and the latest level they offer."
         yield "Commits that differ in neither look alike: to install one, check with --node."

@@ -381,13 +381,6 @@ class _ServeCommand(click.Command):
     help="The form of the lines on standard error: plain text, or one JSON object each.",
 )
 @click.option(
-    "--preview-level",
-    is_flag=True,
-    envvar="QUORATE_PREVIEW_LEVEL",
-    help="Let an existing cluster be raised to a level that is still a draft, once all members "
-    "have this option. Later releases may not open its data.",
-)
-@click.option(
     "--enable-debug-command",
     is_flag=True,
     envvar="QUORATE_ENABLE_DEBUG_COMMAND",

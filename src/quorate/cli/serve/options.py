@@ -37,7 +37,6 @@ from quorate.server.archiving.settings import ArchiveSettings
 from quorate.server.config import ServerConfig
 from quorate.server.ports.unix_socket import MAX_PATH_BYTES, UnixSocketSettings
 from quorate.server.process.memory import Memory, find_memory
-from quorate.wire.announcement import LEVELS, PREVIEW_LEVELS
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
 DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024
@@ -87,7 +86,6 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     archive_hold: int
     archive_keep_days: int | None
     archive_period_s: float
-    preview_level: bool
     enable_debug_command: bool
 
 
@@ -163,7 +161,6 @@ def server_config(options: ServeOptions) -> ServerConfig:
                 node_spool_bytes=options.max_spool_bytes,
                 debug_sleep_us=_DEBUG_SLEEP_US if options.enable_debug_command else 0,
             ),
-            levels=PREVIEW_LEVELS if options.preview_level else LEVELS,
             max_memory=options.maxmemory,
             admin_password=password,
             resets_admin=options.reset_admin,

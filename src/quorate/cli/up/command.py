@@ -86,11 +86,6 @@ _MAX_NODES = 16
     metavar="FOLDER|s3://BUCKET/PREFIX",
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
-@click.option(
-    "--preview-level",
-    is_flag=True,
-    help="As in `quorate serve`, for every node.",
-)
 def up(
     directory: Path,
     *,
@@ -100,7 +95,6 @@ def up(
     max_raft_state: int | None,
     maxmemory: int | None,
     archive: str | None,
-    preview_level: bool,
 ) -> None:
     """Runs a cluster on this machine until Ctrl-C or SIGTERM.
 
@@ -126,8 +120,6 @@ def up(
         except ValueError as error:
             raise CommandFailure(f"--archive: {error}", ExitStatus.USAGE) from error
         serve_options.append(f"--archive={archive}")
-    if preview_level:
-        serve_options.append("--preview-level")
     try:
         with contextlib.ExitStack() as lock:
             file, found = open_cluster(directory, base_port, nodes, lock)

@@ -3,7 +3,7 @@
 Results and counted work follow from the build of Lua in lupa, the processor and the C library, and
 from the compiler if the twins in `native/` run. Each script below covers one such dependence, and
 has a checksum of its reply and its work at each level. A released level's checksums never change;
-after a change to a draft, its test shows the new ones.
+its test shows those of a new level.
 """
 
 import functools

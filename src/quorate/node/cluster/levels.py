@@ -5,10 +5,10 @@ not know the level in force are refused. Raising the level is therefore the oper
 Only a cluster that was never written to raises it automatically, and only if that locks out no node
 that has served.
 
-Drafts are for new clusters. A cluster at a released level gets one only if all members preview it.
+Drafts are for new clusters: a cluster at a released level is never raised to one.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import CommandError
@@ -22,7 +22,7 @@ from quorate.raft.server_state import ServerState
 from quorate.replica.records import LevelChange
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import check_level, decode_level
-from quorate.wire.announcement import Levels, describe_rules
+from quorate.wire.announcement import Levels
 
 
 def was_written_to(raft: ServerState) -> bool:
@@ -130,7 +130,7 @@ class ClusterLevel:
     def latest_of(self, node: NodeId) -> int | None:
         """Returns the latest level that a member offers; None if it has not announced any.
 
-        That is a draft only if the member previews it, or the cluster has it already.
+        That is a draft only if the cluster has it already.
         """
         levels = self._announced.get(node)
         return None if levels is None else self._offered_with(levels)
@@ -212,31 +212,13 @@ class ClusterLevel:
         latest = max(known.values())
         if latest <= self.present:
             return False
-        self._check_all_offer(latest, known)
+        if behind := ", ".join(str(node) for node, level in known.items() if level < latest):
+            raise CommandError(
+                f"member {behind} does not know level {latest} yet, or was not heard since this "
+                "node started: install the latest release there first"
+            )
         date_ms = self.dates.majority_date(now)
         if date_ms is None:
             raise CommandError(CLOCKS_DIFFER)
         self._replica.set_level(LevelChange(latest, date_ms), now)
         return True
-
-    def _check_all_offer(self, level: int, offered: Mapping[NodeId, int]) -> None:
-        draft = self.levels.draft_of(level)
-        behind = ", ".join(str(node) for node, latest in offered.items() if latest < level)
-        if behind and draft:
-            raise CommandError(
-                f"member {behind} does not offer level {level}, which is a draft, or was not heard "
-                "since this node started: start all members with this release and "
-                "--preview-level, or all without that option"
-            )
-        if behind:
-            raise CommandError(
-                f"member {behind} does not know level {level} yet, or was not heard since this "
-                "node started: install the latest release there first"
-            )
-        for node in offered:
-            its_draft = self._announced[node].draft_of(level)
-            if its_draft != draft:
-                raise CommandError(
-                    f"member {node} knows {describe_rules(level, its_draft)} and the leader "
-                    f"{describe_rules(level, draft)}: install one release on all members first"
-                )

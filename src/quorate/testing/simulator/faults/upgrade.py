@@ -17,7 +17,7 @@ from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream, Dial
-from quorate.wire.announcement import PREVIEW_LEVELS, UNANNOUNCED_LEVELS
+from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 
@@ -70,7 +70,7 @@ class Upgrade:
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:
             server.clock.unix_error_ms = rng.randint(-spread_ms, spread_ms)
-            server.levels = UNANNOUNCED_LEVELS if server in behind else PREVIEW_LEVELS
+            server.levels = UNANNOUNCED_LEVELS if server in behind else LEVELS
             if server in behind:
                 scheduler.at(rng.randrange(1, until), partial(self._upgrade, server))
         liars = rng.choice((0, minority, minority + 1)) if may_lie and len(running) > 1 else 0
@@ -99,7 +99,7 @@ class Upgrade:
     @property
     def _is_raised(self) -> bool:
         nodes = [server.node for server in self._running if server.node is not None]
-        return any(node.state.level == PREVIEW_LEVELS.highest for node in nodes)
+        return any(node.state.level == LEVELS.highest for node in nodes)
 
     def finish(self) -> None:
         """Upgrades the servers that are still behind."""
@@ -108,8 +108,8 @@ class Upgrade:
             self._upgrade(server)
 
     def _upgrade(self, server: SimulatedServer) -> None:
-        server.levels = PREVIEW_LEVELS
-        if server.node is not None and server.node.level.levels != PREVIEW_LEVELS:
+        server.levels = LEVELS
+        if server.node is not None and server.node.level.levels != LEVELS:
             server.kill(power=False)
             server.start()
 
