@@ -10,13 +10,12 @@ from functools import partial
 
 from quorate.client.clerk.async_driver import AsyncDriver
 from quorate.client.clerk.locks.driver import KeeperDriver
-from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, note_failed_release
+from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, noting_failed_release
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.coordination.contender import LockTerms, with_value
 from quorate.client.core.coordination.scripts import ElectedLeader, leader_channel, read_leader
-from quorate.client.core.errors import LockLostError
 from quorate.runtime.clock import monotonic_us
 
 
@@ -99,12 +98,8 @@ class AsyncLock(BaseLock[AsyncHeldLock]):
         return held
 
     async def __aexit__(self, _: object, body_error: BaseException | None, __: object) -> None:
-        try:
+        with noting_failed_release(body_error):
             await self._take_entered(asyncio.current_task()).release()
-        except (LockLostError, RuntimeError) as error:
-            if body_error is None:
-                raise
-            note_failed_release(error, body_error)
 
 
 class AsyncElection:

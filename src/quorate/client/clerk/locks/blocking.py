@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from quorate.client.clerk.blocking_driver import BlockingDriver
-from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, note_failed_release
+from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, noting_failed_release
 from quorate.client.clerk.locks.thread import KeeperThread
 from quorate.client.clerk.subscriptions import Subscription
 from quorate.client.clerk.waiting_drivers import BlockingWaitingDriver
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.coordination.contender import LockTerms, with_value
 from quorate.client.core.coordination.scripts import ElectedLeader, leader_channel, read_leader
-from quorate.client.core.errors import LockLostError
 from quorate.client.drivers.notices import log
 from quorate.runtime.clock import monotonic_us
 
@@ -111,12 +110,8 @@ class Lock(BaseLock[HeldLock]):
         return held
 
     def __exit__(self, _: object, body_error: BaseException | None, __: object) -> None:
-        try:
+        with noting_failed_release(body_error):
             self._take_entered(threading.current_thread()).release()
-        except (LockLostError, RuntimeError) as error:
-            if body_error is None:
-                raise
-            note_failed_release(error, body_error)
 
 
 class Election:

@@ -1,9 +1,10 @@
 """What the blocking and the asynchronous locks share: everything that does not wait."""
 
+import contextlib
 import inspect
 import os
 import threading
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
 from typing import Generic, TypeVar
 
 from quorate.client.clerk.locks.clock import lease_time_us
@@ -200,7 +201,13 @@ class BaseLock(Generic[Held]):
         return self._entered.pop(owner)
 
 
-def note_failed_release(error: Exception, body_error: BaseException) -> None:
-    """Adds a failure of leaving a block to the exception of its body, which goes on."""
-    if not isinstance(body_error, LockLostError):
-        body_error.add_note(f"and at the end of the block: {error}")
+@contextlib.contextmanager
+def noting_failed_release(body_error: BaseException | None) -> Iterator[None]:
+    """Raises a failure of leaving a block, unless its body has raised: that error gets a note."""
+    try:
+        yield
+    except (LockLostError, RuntimeError) as error:
+        if body_error is None:
+            raise
+        if not isinstance(body_error, LockLostError):
+            body_error.add_note(f"and at the end of the block: {error}")
