@@ -1,22 +1,21 @@
 """The calls and events of a node, for asyncio. Real and simulated nodes share this code."""
 
 import asyncio
-import math
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Concatenate, Generic, ParamSpec, Protocol, TypeVar
+from typing import Concatenate, Protocol
 
-from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import ClerkError, UnavailableError
-from quorate.embedded.class_calls import ClassCalls
+from quorate.embedded.base_handle import (
+    BaseNodeHandle,
+    ClassT_co,
+    Parameters,
+    ResultT,
+    check_timeout,
+)
 from quorate.embedded.events import EventListener
-from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
 from quorate.embedded.services import EmptyQuery
 from quorate.node.local.call import LocalCall
-
-ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
-ResultT = TypeVar("ResultT")
-Parameters = ParamSpec("Parameters")
 
 
 class AsyncCaller(Protocol[ClassT_co]):
@@ -50,24 +49,8 @@ class AsyncCaller(Protocol[ClassT_co]):
         ...
 
 
-def check_timeout(seconds: float | None) -> float | None:
-    """Returns a timeout, or None for none.
-
-    Raises:
-        ValueError: it is not positive.
-    """
-    if seconds is not None and not seconds > 0:  # also NaN
-        raise ValueError(f"a timeout is a positive number of seconds, or None; got {seconds!r}")
-    return None if seconds == math.inf else seconds
-
-
-class AsyncNodeHandle(Generic[ClassT_co]):
+class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
     """The calls and events of an `AsyncEmbeddedNode`, with one timeout; only for its loop."""
-
-    def __init__(self, link: NodeLink, calls: ClassCalls, timeout_s: float | None = None) -> None:
-        self._link = link
-        self._calls = calls
-        self._timeout_s = timeout_s
 
     def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
         """Returns a handle on the same node, with this timeout for each call and wait."""
@@ -170,36 +153,9 @@ class AsyncNodeHandle(Generic[ClassT_co]):
 
     # ------------------------------------------------------------------ events
 
-    @property
-    def leader(self) -> int | None:
-        """The id of the node that leads, as far as this node knows."""
-        return self._link.leader
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
-        return self._link.leader == self._link.node_id
-
-    def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
-        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
-
-        The callback may be a coroutine function, and may call the node. Its exceptions are logged.
-
-        Returns:
-            A function that removes the callback.
-        """
-        listener = EventListener(callback, backlog=MAX_LEADER_EVENTS)
-        self._link.listen_to_leader(listener)
-        return listener.remove
-
-    def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Calls back after the state has changed; once for all changes during the last callback.
-
-        The callback may be a coroutine function, and may call the node. Its exceptions are logged.
-
-        Returns:
-            A function that removes the callback.
-        """
-        listener = EventListener(callback, backlog=1)
-        self._link.listen_to_changes(listener)
-        return listener.remove
+    def _listen(
+        self, add: Callable[[EventListener], None], callback: Callable[..., object], *, backlog: int
+    ) -> EventListener:
+        listener = EventListener(callback, backlog=backlog)
+        add(listener)
+        return listener

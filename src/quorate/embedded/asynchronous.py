@@ -6,7 +6,8 @@ from typing import Self, Unpack
 
 from quorate.classes.host import ClassHost
 from quorate.classes.replicated import Replicated
-from quorate.embedded.async_handle import AsyncNodeHandle, ClassT_co
+from quorate.embedded.async_handle import AsyncNodeHandle
+from quorate.embedded.base_handle import ClassT_co
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.options import NodeOptions
 from quorate.embedded.runner import NodeRunner

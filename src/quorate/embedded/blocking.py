@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Self, Unpack
 
 from quorate.embedded import forks
-from quorate.embedded.async_handle import ClassT_co
 from quorate.embedded.asynchronous import new_class_node
+from quorate.embedded.base_handle import ClassT_co
 from quorate.embedded.handle import NodeHandle
 from quorate.embedded.node_thread import NodeThread
 from quorate.embedded.options import NodeOptions

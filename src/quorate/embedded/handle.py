@@ -5,11 +5,12 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Concatenate, Final, Generic
+from typing import Concatenate, Final
 
 from quorate.client.core.errors import ClerkError
-from quorate.embedded.async_handle import (
-    AsyncNodeHandle,
+from quorate.embedded.async_handle import AsyncNodeHandle
+from quorate.embedded.base_handle import (
+    BaseNodeHandle,
     ClassT_co,
     Parameters,
     ResultT,
@@ -18,7 +19,7 @@ from quorate.embedded.async_handle import (
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.errors import describe_outcome, error_of
 from quorate.embedded.events import EventListener, logging_exceptions
-from quorate.embedded.link import MAX_LEADER_EVENTS, NodeLink
+from quorate.embedded.link import NodeLink
 from quorate.embedded.node_thread import NodeThread
 from quorate.embedded.services import EmptyQuery
 from quorate.node.local.call import CallEnding, LocalCall
@@ -29,16 +30,14 @@ WITHDRAWAL_WAIT_S: Final = 0.2
 """How long a call that has timed out waits to hear whether it was sent. The node may be busy."""
 
 
-class NodeHandle(Generic[ClassT_co]):
+class NodeHandle(BaseNodeHandle[ClassT_co]):
     """The calls and events of an `EmbeddedNode`, with one timeout. Any thread may use it."""
 
     def __init__(
         self, link: NodeLink, calls: ClassCalls, thread: NodeThread, timeout_s: float | None = None
     ) -> None:
-        self._link = link
-        self._calls = calls
+        super().__init__(link, calls, timeout_s)
         self._thread = thread
-        self._timeout_s = timeout_s
         self._on_loop: AsyncNodeHandle[ClassT_co] = AsyncNodeHandle(link, calls, timeout_s)
 
     def with_timeout(self, seconds: float | None) -> "NodeHandle[ClassT_co]":
@@ -147,41 +146,12 @@ class NodeHandle(Generic[ClassT_co]):
 
     # ------------------------------------------------------------------ events
 
-    @property
-    def leader(self) -> int | None:
-        """The id of the node that leads, as far as this node knows."""
-        return self._on_loop.leader
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
-        return self._on_loop.is_leader
-
-    def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
-        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
-
-        The callback runs in a thread of its own, and may block or call the node. Its exceptions
-        are logged.
-
-        Returns:
-            A function that removes the callback.
-        """
-        listener = EventListener(_in_a_thread(callback), backlog=MAX_LEADER_EVENTS)
-        self._thread.post_or_call(partial(self._link.listen_to_leader, listener))
-        return listener.remove
-
-    def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Calls back after the state has changed; once for all changes during the last callback.
-
-        The callback runs in a thread of its own, and may block or call the node. Its exceptions
-        are logged.
-
-        Returns:
-            A function that removes the callback.
-        """
-        listener = EventListener(_in_a_thread(callback), backlog=1)
-        self._thread.post_or_call(partial(self._link.listen_to_changes, listener))
-        return listener.remove
+    def _listen(
+        self, add: Callable[[EventListener], None], callback: Callable[..., object], *, backlog: int
+    ) -> EventListener:
+        listener = EventListener(_in_a_thread(callback), backlog=backlog)
+        self._thread.post_or_call(partial(add, listener))
+        return listener
 
 
 def _left_s(deadline: float) -> float:

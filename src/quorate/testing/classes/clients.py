@@ -5,12 +5,12 @@ import inspect
 import random
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.classes.errors import VersionNotInForceError
-from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
 from quorate.embedded.async_handle import AsyncNodeHandle
+from quorate.embedded.base_handle import ClassT_co
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.link import NodeLink
 from quorate.testing.classes.calls import CLIENT_ROUND, ClientRound
@@ -18,8 +18,6 @@ from quorate.testing.classes.local_inputs import is_users_file
 from quorate.testing.classes.steps import MistakeError
 from quorate.testing.classes.subject import ClientFunction, describe_error
 from quorate.testing.simulator.checks.history import Writer
-
-ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
 
 _MAX_RESTART_PAUSE_S = 0.1
 
