@@ -13,7 +13,7 @@ from collections import OrderedDict
 from itertools import accumulate
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.events import KeysRead
+from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
 from quorate.kv.formats.entries import (
     MAX_MARKED_READS,

@@ -9,8 +9,8 @@ import tracemalloc
 
 from benchmarks.harness.collection_data import LoneMachine
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.subscriber_counts import PATTERN
+from quorate.kv.data.events.stream import KeyInterest
+from quorate.kv.data.events.subscriber_counts import PATTERN
 from quorate.kv.formats.entries import ChangeSettings, encode_request
 from quorate.kv.formats.short_writes import encode_command
 from quorate.kv.formats.subscriptions import CountSubscribers

@@ -29,6 +29,8 @@ _MOVED = {
     "raft.remote": "raft.follower.remote",
     "raft.snapshot_transfer": "raft.leader.snapshot_transfer",
     "raft.spares": "raft.leader.spares",
+    "replica.machines.simple_machine": "replica.machines.simple_machine",
+    "replica.machines.state_machine": "replica.machines.state_machine",
     "replica.waiting_reads": "replica.reads",
     "runtime.async_clerk": "client.clerk.asynchronous",
     "runtime.clerk": "client.clerk.blocking",

@@ -7,11 +7,11 @@ from tests.replica.recorded_logs.log import load
 
 from quorate.archive.archive import Archive
 from quorate.archive.piece_file import PieceContents
-from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Replay
 from quorate.codec.log import decode_record
 from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.restore.reader import ArchiveReader
+from quorate.restore.replay import Replay
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk

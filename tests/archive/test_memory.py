@@ -17,9 +17,9 @@ from quorate.archive.memory import (
 )
 from quorate.archive.names import ArchivedSnapshot
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.verification import verify_archive
 from quorate.archive.view import ArchiveView, list_end
 from quorate.codec.origin import NO_ORIGIN, new_origin
+from quorate.restore.verification import verify_archive
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 DAY_MS = 86_400_000

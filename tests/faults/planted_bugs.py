@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import NamedTuple
 
 import pytest
-from tests.faults import (
+from tests.faults.plants import (
     client_plants,
     collection_plants,
     coordination_plants,
@@ -28,7 +28,7 @@ from tests.faults import (
     user_plants,
 )
 from tests.faults.seeds import SEEDS
-from tests.raft import churn
+from tests.raft.random_worlds import churn
 
 from quorate.testing.lab import suite
 from quorate.testing.lab.environment.edition import Edition

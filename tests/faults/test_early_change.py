@@ -12,7 +12,7 @@ Ongaro, "bug in single-server membership changes", 2015, in a cluster of four:
 """
 
 import pytest
-from tests.faults import membership_plants
+from tests.faults.plants import membership_plants
 from tests.raft.cluster import Cluster
 
 from quorate.raft.configuration import ChangeRefusal, NodeId

@@ -4,9 +4,9 @@ import re
 from functools import partial
 
 import pytest
-from tests.faults import raft_plants, replica_plants, snapshot_plants
-from tests.faults import scenario_plants as plants
 from tests.faults.planted_bugs import describe_failure
+from tests.faults.plants import raft_plants, replica_plants, snapshot_plants
+from tests.faults.plants import scenario_plants as plants
 from tests.scenarios import (
     test_clocks,
     test_elections,

@@ -3,8 +3,8 @@
 from functools import cache
 
 import pytest
-from tests.faults import snapshot_plants
 from tests.faults.planted_bugs import BUGS, FORGOTTEN
+from tests.faults.plants import snapshot_plants
 from tests.simulation.test_snapshot_cycle import (
     OWN_ENTRIES,
     fail_at_each_operation,

@@ -24,7 +24,7 @@ from tests.support.slice_timers import run_in_slices
 from quorate.kv.acl.user_changes import SetUser
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.formats.blocking_writes import Attempt
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.entries import (

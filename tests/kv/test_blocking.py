@@ -6,7 +6,7 @@ import pytest
 from tests.kv.server import Server
 
 from quorate.kv.blocking import TOO_LATE, sources_of
-from quorate.kv.data.events import Attempted
+from quorate.kv.data.events.records import Attempted
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.table.demand import Side
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply

@@ -3,20 +3,20 @@
 from zlib import crc32
 
 import pytest
-from tests.kv.key_events import subscribe
+from tests.kv.events.key_events import subscribe
 from tests.kv.server import Server
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import KeyChanged, KeysRead
+from quorate.kv.data.events.records import KeyChanged, KeysRead
+from quorate.kv.data.events.stream import KeyInterest
+from quorate.kv.data.events.subscriber_counts import CHANNEL
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.marks import LEAST_PLACES
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.settings import EvictionPolicy
-from quorate.kv.data.subscriber_counts import CHANNEL
 from quorate.kv.eviction.evictor import SHRINK_STEPS, WRITE_STEPS
 from quorate.kv.eviction.victims import Victims
 from quorate.kv.formats.contents import KeyspaceHash

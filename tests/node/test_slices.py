@@ -8,7 +8,7 @@ import math
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
 
-from quorate.kv.data.event_stream import RELEASED_AT_ONCE
+from quorate.kv.data.events.stream import RELEASED_AT_ONCE
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings

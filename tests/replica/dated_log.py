@@ -1,12 +1,12 @@
 """A log of level 7 that a test writes entry by entry, with the state that it gives."""
 
-from quorate.archive.replay import Replay
 from quorate.codec.batch import OpenSession, Submission, encode_batch
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.kv.query import read
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level
+from quorate.restore.replay import Replay
 
 START_MS = 1_800_000_000_000
 HOUR_MS = 3_600_000

@@ -5,7 +5,7 @@ from functools import cache
 
 import msgspec
 import pytest
-from tests.faults import raft_plants, storage_plants
+from tests.faults.plants import raft_plants, storage_plants
 from tests.simulation.cluster import started
 
 from quorate.kv.catalogue import COMMANDS

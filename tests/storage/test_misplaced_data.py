@@ -3,7 +3,7 @@
 import gzip
 
 import pytest
-from tests.archive.stopped_nodes import log_of, store_log
+from tests.restore.stopped_nodes import log_of, store_log
 
 from quorate.runtime.files.data_directory import MisplacedDataError, naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk

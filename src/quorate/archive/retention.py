@@ -4,9 +4,9 @@ from contextlib import suppress
 from itertools import islice, takewhile
 
 from quorate.archive.archive import Archive
-from quorate.archive.date_scan import snapshot_head
 from quorate.archive.errors import DamageError
 from quorate.archive.names import ArchivedSnapshot
+from quorate.archive.snapshot_heads import snapshot_head
 
 _REMOVED_AT_A_TIME = 1000
 

@@ -4,7 +4,7 @@ import math
 from typing import Final
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError

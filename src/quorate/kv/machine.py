@@ -11,8 +11,8 @@ import msgspec
 
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import Users, UsersChanged
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import Event, SettingsChanged
+from quorate.kv.data.events.records import Event, SettingsChanged
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import (
     DATABASES,

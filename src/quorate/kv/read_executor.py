@@ -8,7 +8,7 @@ from typing import Final
 from quorate.kv import transactions
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import User
-from quorate.kv.data.events import KeysRead
+from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.keyspace import (
     Keyspace,
 )

@@ -13,7 +13,7 @@ from quorate.kv import blocking, transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.events import Attempted
+from quorate.kv.data.events.records import Attempted
 from quorate.kv.data.keyspace import (
     DATABASES,
     Keyspace,

@@ -8,8 +8,8 @@ if it needs other nodes, and its reply leaves through the `Responder`.
 from collections import deque
 from functools import partial
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import WorkMeasured
+from quorate.kv.data.events.records import WorkMeasured
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.query import Query
 from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch

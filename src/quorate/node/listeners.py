@@ -6,8 +6,7 @@ clients pays a few tests for each turn.
 
 from typing import Final
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import (
+from quorate.kv.data.events.records import (
     AllKeysChanged,
     Attempted,
     Event,
@@ -17,6 +16,7 @@ from quorate.kv.data.events import (
     Published,
     SubscribersCounted,
 )
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.connections.connection import Connection
 from quorate.node.messages.broker import Broker

@@ -15,7 +15,7 @@ from functools import partial
 import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
-from quorate.kv.data.events import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
+from quorate.kv.data.events.records import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.cache_upkeep import CacheUpkeep

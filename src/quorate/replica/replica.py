@@ -369,7 +369,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
 
     def declare(self, declaration: bytes, now: int) -> bool:
-        """Proposes a version of the machine (`replica.versions`); returns whether it could."""
+        """Proposes a version of the machine (`machines.versions`); returns whether it could."""
         return self._raft.propose(declaration, now, kind=EntryKind.VERSION) is not None
 
     def begin_round(self, now: int, *, is_repeat: bool) -> None:

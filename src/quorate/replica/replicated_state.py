@@ -18,13 +18,13 @@ from quorate.codec.errors import DecodeError
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind, decode_date
 from quorate.replica.calendar import Calendar
-from quorate.replica.new_history import NewHistory
+from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.machines.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
+from quorate.replica.machines.versions import declare
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.records import LevelChange, SectionHead, StateSection
 from quorate.replica.session import Session
 from quorate.replica.sessions import SessionTable
-from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
-from quorate.replica.versions import declare
 from quorate.wire.announcement import LEVELS, describe_rules
 
 QueryT = TypeVar("QueryT")

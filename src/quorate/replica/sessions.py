@@ -32,6 +32,7 @@ from quorate.codec.batch import (
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
 from quorate.replica.failures import MEMORY_RESERVE, ApplyError, Interceptor, Place
+from quorate.replica.machines.state_machine import SECTION_BYTES, LeveledMachine
 from quorate.replica.session import (
     REPLY_BYTES,
     SESSION_BYTES,
@@ -40,7 +41,6 @@ from quorate.replica.session import (
     SessionSection,
 )
 from quorate.replica.settings import SessionLimits
-from quorate.replica.state_machine import SECTION_BYTES, LeveledMachine
 
 FREED_PER_STEP: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""

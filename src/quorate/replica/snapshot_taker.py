@@ -10,9 +10,9 @@ from typing import Final
 
 from quorate.raft.entry import Entry
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.replica.machines.state_machine import SnapshotRefusedError
 from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.replica.state_machine import SnapshotRefusedError
 from quorate.storage.snapshots import SnapshotPart
 
 MAX_DELAY_US: Final = 10_000_000

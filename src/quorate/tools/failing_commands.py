@@ -16,12 +16,12 @@ from contextlib import closing
 from multiprocessing.connection import Connection
 from typing import NamedTuple, TypeVar
 
-from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.points_in_time import PointInTime
-from quorate.archive.replay import Replay
-from quorate.archive.skipping import skipping
 from quorate.replica.failures import ApplyError, Place
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import PointInTime
+from quorate.restore.replay import Replay
+from quorate.restore.skipping import skipping
 from quorate.storage.errors import StorageError
 
 ResultT = TypeVar("ResultT")

@@ -2,7 +2,7 @@
 
 from itertools import chain
 
-from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
+from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem

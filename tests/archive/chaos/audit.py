@@ -8,10 +8,10 @@ from tests.support.machines import Machine, Machines
 
 from quorate.archive.archive import find_archive
 from quorate.archive.names import format_date
-from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Replay
-from quorate.archive.verification import verify_archive
 from quorate.client.clerk.blocking import Clerk
+from quorate.restore.reader import ArchiveReader
+from quorate.restore.replay import Replay
+from quorate.restore.verification import verify_archive
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.stores.location import open_store
 

@@ -6,21 +6,21 @@ import subprocess
 from functools import partial
 
 import pytest
-from tests.archive.stopped_nodes import ORDERED, command, log_of, store_log, transaction, writes
 from tests.faults.failing_command import PROGRAM, fail
+from tests.restore.stopped_nodes import ORDERED, command, log_of, store_log, transaction, writes
 from tests.support.eventually import HANG_S
 from tests.support.running import error_of
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure
-from quorate.archive.node_data import NodeData
-from quorate.archive.skipping import is_made
 from quorate.cli.backups.recover_skip import recover_without
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.failures import Place
-from quorate.replica.new_history import NewHistory
+from quorate.replica.machines.new_history import NewHistory
+from quorate.restore.node_data import NodeData
+from quorate.restore.skipping import is_made
 from quorate.runtime.files.disk import DirectoryDisk
 
 NEW_CLUSTER = ("--cluster-id=new", "--client=127.0.0.1:1", "--peer=127.0.0.1:2")

@@ -4,13 +4,13 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.support.running import error_of
 
-from quorate.archive.node_data import NodeData
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.raft.ready import LogWrite
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level
+from quorate.restore.node_data import NodeData
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.store import Store

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.archive.points_in_time import PointInTime
 from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
+from quorate.restore.points_in_time import PointInTime
 from quorate.server.process.log_lines import json_line, text_line
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"

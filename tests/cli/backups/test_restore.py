@@ -14,9 +14,9 @@ from tests.support.cluster import QUICK_ELECTION, Cluster, Connection
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
 
-from quorate.archive.points_in_time import PointInTime
 from quorate.cli.backups.sources import PointInTimeType
 from quorate.protocol.replies import ErrorReply
+from quorate.restore.points_in_time import PointInTime
 from quorate.runtime.net.local_ports import free_ports
 
 NEW = ("--cluster-id=new", "--client=127.0.0.1:7001", "--peer=127.0.0.1:8001")

@@ -10,15 +10,15 @@ import zipfile
 
 import pytest
 from tests.archive.histories import Archived
-from tests.archive.stopped_nodes import ORDERED, log_of, store_log, writes
 from tests.cli.in_process import quorate
+from tests.restore.stopped_nodes import ORDERED, log_of, store_log, writes
 from tests.support.running import error_of
 
-from quorate.archive.new_cluster import write_new_cluster
-from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import LATEST
 from quorate.raft.configuration import Member
-from quorate.replica.new_history import NewHistory
+from quorate.replica.machines.new_history import NewHistory
+from quorate.restore.new_cluster import write_new_cluster
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import LATEST
 from quorate.storage.backup import Backup
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from click.testing import CliRunner
-from tests.faults import raft_plants
+from tests.faults.plants import raft_plants
 
 from quorate.testing.swarm.command import swarm
 

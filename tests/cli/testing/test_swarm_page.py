@@ -5,7 +5,7 @@ import re
 
 import msgspec
 import pytest
-from tests.faults import raft_plants
+from tests.faults.plants import raft_plants
 from tests.support import browser as browsers
 
 from quorate.testing.simulator.cluster import SECOND_US

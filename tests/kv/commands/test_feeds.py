@@ -3,8 +3,8 @@
 import pytest
 from tests.kv.server import Server
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import KeyChanged
+from quorate.kv.data.events.records import KeyChanged
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
 from quorate.kv.data.keyspace import FREED_PER_MS, LEAST_REMOVAL_ROOM_BYTES
 from quorate.kv.formats.contents import KeyspaceHash

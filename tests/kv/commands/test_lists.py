@@ -9,7 +9,7 @@ from tests.kv.like_redis.generated.lists import commands, numeric_sorts, pushes
 from tests.kv.redis_server import needs_redis
 from tests.kv.server import Server
 
-from quorate.kv.commands.lists import LISTS
+from quorate.kv.commands.lists.basic import LISTS
 from quorate.kv.commands.sort import SORTING
 from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.wire.announcement import LEVELS

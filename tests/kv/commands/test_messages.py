@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from tests.kv.server import Server
 
 from quorate.kv.acl.user_changes import SetUser
-from quorate.kv.data.events import Published, SubscribersCounted
+from quorate.kv.data.events.records import Published, SubscribersCounted
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.kv.glob import glob_matches

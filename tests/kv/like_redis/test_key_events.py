@@ -6,13 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, keys
+from tests.kv.events.key_events import subscribe, take_messages
 from tests.kv.examples import few_examples
-from tests.kv.key_events import subscribe, take_messages
 from tests.kv.like_redis import test_all_types, test_strings
 from tests.kv.like_redis.generated import streams
 from tests.kv.redis_server import needs_redis, running_redis
 
-from quorate.kv.data.notifier import parse_classes, show_classes
+from quorate.kv.data.events.notifier import parse_classes, show_classes
 
 pytestmark = needs_redis(7, 4)
 

@@ -55,6 +55,6 @@ def test_a_node_with_another_lua_does_not_start(tmp_path):
 @pytest.mark.processes
 @pytest.mark.usefixtures("other_lua")
 def test_no_log_is_replayed_with_another_lua():
-    program = "from quorate.archive.replay import Replay; Replay()"
+    program = "from quorate.restore.replay import Replay; Replay()"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     assert b"ArchiveError: the Lua of lupa" in ended.stderr

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import AllKeysChanged, KeyChanged, KeysTracked
+from quorate.kv.data.events.records import AllKeysChanged, KeyChanged, KeysTracked
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.node.connections.connection import Answers, Connection
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.tracker import TrackingOptions

@@ -7,11 +7,11 @@ import click
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure, recover_command
-from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import PointInTime
-from quorate.archive.replay import Replay
 from quorate.cli.common.parameters import Seconds
 from quorate.replica.failures import Place
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import PointInTime
+from quorate.restore.replay import Replay
 from quorate.tools.failing_commands import FailedCommand, try_replay
 
 ResultT = TypeVar("ResultT")

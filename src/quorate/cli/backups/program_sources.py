@@ -5,15 +5,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import PointInTime
-from quorate.archive.program_data import check_sections
-from quorate.archive.replay import LogPoint
 from quorate.cli.backups.sources import BackupSource, Source, doubts_about_log, machine_of_source
 from quorate.cli.common.formatting import format_bytes
 from quorate.cli.common.progress_line import print_warning
 from quorate.protocol.levels import Since
 from quorate.raft.snapshot import LogStart
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import PointInTime
+from quorate.restore.program_data import check_sections
+from quorate.restore.replay import LogPoint
 from quorate.storage.disk import Readable
 from quorate.storage.identity import Identity
 from quorate.storage.snapshots import snapshot_name

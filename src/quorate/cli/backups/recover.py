@@ -8,7 +8,6 @@ import click
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import GUIDE
-from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.failure_search import timeout_option
 from quorate.cli.backups.new_cluster import (
@@ -23,7 +22,8 @@ from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.cli.common.progress_line import print_warning
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.replica.failures import Place
-from quorate.replica.new_history import NewHistory
+from quorate.replica.machines.new_history import NewHistory
+from quorate.restore.node_data import NodeData
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk

@@ -9,9 +9,6 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.memory import ArchiveMemory, save_memory
-from quorate.archive.new_cluster import check_is_unused, write_new_cluster
-from quorate.archive.points_in_time import PointInTime
-from quorate.archive.program_data import copy_into_new_cluster
 from quorate.cli.backups.new_cluster import (
     check_tokens,
     least_token_option,
@@ -33,7 +30,10 @@ from quorate.cli.backups.sources import (
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.raft.configuration import Member, NodeId
-from quorate.replica.new_history import NewHistory
+from quorate.replica.machines.new_history import NewHistory
+from quorate.restore.new_cluster import check_is_unused, write_new_cluster
+from quorate.restore.points_in_time import PointInTime
+from quorate.restore.program_data import copy_into_new_cluster
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import packed_files
 from quorate.runtime.files.disk import DirectoryDisk

@@ -13,11 +13,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import GUIDE, describe_failure
 from quorate.archive.archive import find_archive
 from quorate.archive.errors import DamageError, NoArchiveError, NoSuchPointInTimeError
-from quorate.archive.node_data import NodeData
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.points_in_time import LATEST, PointInTime, replay_to_point_in_time
-from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Replay
 from quorate.cli.backups.buckets import BucketObject, is_bucket, open_patient_store
 from quorate.cli.backups.source_files import STANDARD_INPUT, Unpacker, is_named_like_backup
 from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
@@ -26,6 +22,10 @@ from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
 from quorate.replica.failures import ApplyError
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import LATEST, PointInTime, replay_to_point_in_time
+from quorate.restore.reader import ArchiveReader
+from quorate.restore.replay import Replay
 from quorate.runtime.background import map_ahead
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import (

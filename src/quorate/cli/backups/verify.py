@@ -8,11 +8,6 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import GUIDE, recover_command
 from quorate.archive.archive import Archive
-from quorate.archive.node_data import NodeData
-from quorate.archive.points_in_time import LATEST, PointInTime
-from quorate.archive.reader import ArchiveReader
-from quorate.archive.replay import Replay
-from quorate.archive.verification import Findings, verify_archive
 from quorate.cli.backups.failure_search import find_failures, timeout_option
 from quorate.cli.backups.program_sources import open_program_state
 from quorate.cli.backups.sources import (
@@ -29,6 +24,11 @@ from quorate.cli.backups.sources import (
     showing_progress,
 )
 from quorate.cli.common.formatting import format_bytes
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import LATEST, PointInTime
+from quorate.restore.reader import ArchiveReader
+from quorate.restore.replay import Replay
+from quorate.restore.verification import Findings, verify_archive
 from quorate.runtime.clock import wall_clock_ms
 
 _MADE_UP_FOR = "a file is damaged; other files hold the same data"

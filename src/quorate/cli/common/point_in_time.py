@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from quorate.archive.names import format_date, milliseconds_of
-from quorate.archive.points_in_time import PointInTime
+from quorate.restore.points_in_time import PointInTime
 
 _EXAMPLES = (
     "write a time such as '2026-12-25 14:03:07' (local) or 2026-12-25T13:03:07Z, or the index of "

@@ -35,9 +35,9 @@ from quorate.kv.lua.self_check import LuaDiffersError
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.failures import ApplyError
+from quorate.replica.machines.versions import IncompatibleClassError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.replica.versions import IncompatibleClassError
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.archiving.settings import DEFAULT_PERIOD_S
 from quorate.server.config import ServerConfig

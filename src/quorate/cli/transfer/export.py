@@ -10,7 +10,6 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from quorate.archive.points_in_time import PointInTime
 from quorate.cli.backups.sources import PointInTimeType
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.interruption import interrupted_by_signals
@@ -21,6 +20,7 @@ from quorate.cli.transfer.export_source import records_of_cluster, records_of_so
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
 from quorate.kv.glob import glob_matches
+from quorate.restore.points_in_time import PointInTime
 from quorate.transfer.json_lines import lines_of
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record
 

@@ -6,9 +6,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from quorate.admin.errors import CommandFailure
-from quorate.archive.date_search import read_head
 from quorate.archive.errors import reading
-from quorate.archive.points_in_time import PointInTime
+from quorate.archive.snapshot_heads import read_head
 from quorate.cli.backups.download import download_backup
 from quorate.cli.backups.sources import (
     BackupSource,
@@ -18,6 +17,7 @@ from quorate.cli.backups.sources import (
     warn_of_future_date,
 )
 from quorate.client.connection.access import Access
+from quorate.restore.points_in_time import PointInTime
 from quorate.runtime.files.system_errors import cause_of
 from quorate.runtime.files.temporary import temporary_folder
 from quorate.storage.snapshot_file import read_sections

@@ -1,7 +1,7 @@
 """The users in force, and which of them need a check where their commands take effect."""
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, User, Users, UsersChanged
-from quorate.kv.data.event_stream import EventStream
+from quorate.kv.data.events.stream import EventStream
 from quorate.protocol.levels import Since
 
 

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from quorate.kv.acl.selectors import EVERYTHING, Selector
-from quorate.kv.data.events import StateChange
+from quorate.kv.data.events.records import StateChange
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import ANY, CHANNEL_NAME, UsedKeys
 from quorate.kv.table.definition import Definition

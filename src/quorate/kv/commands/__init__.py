@@ -1,1 +1,1 @@
-"""The commands on data, one module or folder for each family. `sets` is a short example."""
+"""The commands on data, a module or folder for each family. `sets.basic` is a short example."""

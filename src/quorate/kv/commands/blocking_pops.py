@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.commands.lists import lmove, lmpop, lpop, rpop
+from quorate.kv.commands.lists.basic import lmove, lmpop, lpop, rpop
 from quorate.kv.commands.sorted_sets.removal import zmpop, zpopmax, zpopmin
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet

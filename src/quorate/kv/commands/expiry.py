@@ -1,7 +1,7 @@
 """The commands on the time to live of keys."""
 
 from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import Kept, Packed
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.errors import CommandError

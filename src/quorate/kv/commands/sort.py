@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.commands.lists import read_range
+from quorate.kv.commands.lists.basic import read_range
 from quorate.kv.commands.members import REPLY_STEPS, all_members, check_replacement
 from quorate.kv.commands.sort_options import SortOptions, keys_to_sort
 from quorate.kv.commands.sorted_sets.results import members_of, read_entries
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash

@@ -13,11 +13,11 @@ from weakref import ReferenceType, ref
 from quorate.kv.data.clock import Clock
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.deadlines import Deadlines, key_of
-from quorate.kv.data.event_stream import EventStream
+from quorate.kv.data.events.notifier import EventClass, Notifier
+from quorate.kv.data.events.stream import EventStream
 from quorate.kv.data.hashed_dict import END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
-from quorate.kv.data.notifier import EventClass, Notifier
 from quorate.kv.data.packing import (
     KEY_BYTES,
     Expiring,

@@ -5,19 +5,19 @@ from typing import Final
 
 from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.database import Database
-from quorate.kv.data.event_stream import EventStream
-from quorate.kv.data.events import SettingsChanged
+from quorate.kv.data.events.notifier import Notifier
+from quorate.kv.data.events.publisher import Publisher
+from quorate.kv.data.events.records import SettingsChanged
+from quorate.kv.data.events.stream import EventStream
+from quorate.kv.data.events.subscriber_counts import SubscriberCounts
 from quorate.kv.data.feeds.streams import ALL_DATABASES, FeedStreams
 from quorate.kv.data.feeds.table import NO_FEEDS, FeedTable
 from quorate.kv.data.journal import Journal
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.marks import Marks
-from quorate.kv.data.notifier import Notifier
-from quorate.kv.data.publisher import Publisher
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
-from quorate.kv.data.subscriber_counts import SubscriberCounts
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.values import LastChanges
 from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError

@@ -4,8 +4,8 @@ from typing import Final
 from zlib import crc32
 
 from quorate.kv.data.database import Database
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.settings import EvictionPolicy
 from quorate.kv.eviction.sweep import Sweep
 from quorate.kv.table.context import Random

@@ -9,9 +9,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from quorate.kv.data.events import SubscribersCounted
+from quorate.kv.data.events.records import SubscribersCounted
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.slices import pause_point
 
 MAX_PATTERN_BYTES: Final = 1024

@@ -5,7 +5,7 @@ from typing import Final
 
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.commands.families import DATA_COMMANDS
-from quorate.kv.data.events import ScriptLogged, WorkMeasured
+from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import LimitError

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from quorate.kv.data.database import Database
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.notifier import EventClass
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import CommandError

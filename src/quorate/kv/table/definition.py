@@ -21,7 +21,7 @@ from enum import Enum, auto
 from typing import Any, Final
 from zlib import crc32
 
-from quorate.kv.data.events import WorkMeasured
+from quorate.kv.data.events.records import WorkMeasured
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context

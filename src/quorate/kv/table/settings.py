@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from quorate.kv.data.notifier import parse_classes, show_classes
+from quorate.kv.data.events.notifier import parse_classes, show_classes
 from quorate.kv.data.settings import ClusterSettings, EvictionPolicy
 from quorate.kv.errors import CommandError
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS

@@ -20,7 +20,7 @@ from itertools import count
 from typing import Final
 
 from quorate.kv.blocking import TOO_LATE
-from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.errors import CommandError
 from quorate.kv.query import Query
 from quorate.node.authorizer import Authorizer

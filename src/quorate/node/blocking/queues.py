@@ -3,8 +3,8 @@
 from bisect import bisect_left, insort
 from collections import OrderedDict
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import AllKeysChanged, KeyChanged
+from quorate.kv.data.events.records import AllKeysChanged, KeyChanged
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.node.connections.waiter import Source, Waiter
 
 

@@ -16,7 +16,7 @@ from collections import OrderedDict
 from typing import Final
 
 from quorate.kv.blocking import sources_of
-from quorate.kv.data.events import Attempted
+from quorate.kv.data.events.records import Attempted
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.connections.waiter import Source
 from quorate.raft.deadlines import earliest

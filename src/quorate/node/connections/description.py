@@ -1,6 +1,6 @@
 """How a connection is named, and described in `CLIENT LIST` and `ACL LOG`."""
 
-from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import CommandError
 from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path

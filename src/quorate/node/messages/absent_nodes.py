@@ -7,7 +7,7 @@ sooner or later, and then closes its subscribers.
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events import SubscribersCounted
+from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import DropSubscribers
 from quorate.node.requests.node_writes import NodeWrites

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events import MessagesDropped, Published, SubscribersCounted
+from quorate.kv.data.events.records import MessagesDropped, Published, SubscribersCounted
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.connections.connection import Connection

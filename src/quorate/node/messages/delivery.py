@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from quorate.kv.data.events import Published
-from quorate.kv.data.subscriber_counts import PATTERN
+from quorate.kv.data.events.records import Published
+from quorate.kv.data.events.subscriber_counts import PATTERN
 from quorate.node.messages.subscriber import PREFIXES, Subscriber
 from quorate.node.monitoring.subscriptions import SubscriptionFigures
 from quorate.wire.resp_reply import RespVersion, encode_push

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events import SubscribersCounted
+from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
 from quorate.node.connections.connection import ReplySlot

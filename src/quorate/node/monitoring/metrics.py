@@ -1,6 +1,6 @@
 """`QUORATE.METRICS`: each metric, and its field in `INFO` if it has one."""
 
-from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
 from quorate.node.monitoring.overview import NodeView

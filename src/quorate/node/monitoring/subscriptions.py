@@ -1,6 +1,6 @@
 """The numbers by which a node describes its own subscribers."""
 
-from quorate.kv.data.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 
 
 class SubscriptionFigures:

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from itertools import islice
 from typing import Final
 
-from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events.stream import KeyInterest
 
 DEFAULT_MAX_KEYS: Final = 1_000_000
 _OLDEST_AT_ONCE: Final = 1_000

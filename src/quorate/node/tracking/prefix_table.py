@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.kv.data.event_stream import KeyInterest
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.errors import CommandError, printable
 from quorate.node.connections.tracker import Tracker
 

@@ -5,8 +5,8 @@ from functools import partial
 from itertools import count, islice
 from typing import Final
 
-from quorate.kv.data.event_stream import KeyInterest
-from quorate.kv.data.events import AllKeysChanged, KeyChanged, KeysTracked
+from quorate.kv.data.events.records import AllKeysChanged, KeyChanged, KeysTracked
+from quorate.kv.data.events.stream import KeyInterest
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.tracker import Tracker, TrackingOptions
 from quorate.node.connections.waiter import Waiter

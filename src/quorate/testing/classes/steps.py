@@ -17,7 +17,7 @@ from quorate.classes.host import ClassHost
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.replica.failures import Place
-from quorate.replica.state_machine import SnapshotRefusedError
+from quorate.replica.machines.state_machine import SnapshotRefusedError
 from quorate.testing.classes.pictures import Picture
 from quorate.testing.simulator.checks.history import RecordedAppend
 from quorate.testing.simulator.errors import HistoryError

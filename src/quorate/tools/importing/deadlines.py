@@ -15,7 +15,7 @@ import sqlite3
 from collections.abc import Iterable
 from itertools import groupby
 
-from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
+from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.tools.importing.ledger import KeySet, Table
 from quorate.tools.importing.reports import Console, counted
 from quorate.tools.importing.target import Target, check_fatal

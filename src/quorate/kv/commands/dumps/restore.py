@@ -8,9 +8,9 @@ import msgspec
 
 from quorate.kv.commands.dumps import plain
 from quorate.kv.commands.dumps.stream_items import add_item, check_item
-from quorate.kv.commands.field_expiry import LATEST_FIELD_DEADLINE_MS
+from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.commands.members import check_replacement, checked_length, pay_for_changes
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from quorate.kv.commands.dumps.stream_items import add_item, check_item
 from quorate.kv.commands.streams.arguments import parse_id
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context

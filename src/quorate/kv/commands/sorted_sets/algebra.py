@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.kv.commands.members import check_replacement, order_steps
-from quorate.kv.commands.set_inputs import KEY_STEPS, Inputs
+from quorate.kv.commands.sets.inputs import KEY_STEPS, Inputs
 from quorate.kv.commands.sorted_sets.results import (
     BYTES_PER_STEP,
     MEMBER_STEPS,

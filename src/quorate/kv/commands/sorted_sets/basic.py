@@ -19,7 +19,7 @@ from quorate.kv.commands.sorted_sets.results import (
     SEARCH_STEPS,
     pairs_of,
 )
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import CommandError

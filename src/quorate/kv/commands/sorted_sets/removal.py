@@ -6,7 +6,7 @@ from typing import Final
 from quorate.kv.commands.members import pay_for_changes
 from quorate.kv.commands.sorted_sets.bounds import Bounds, MemberBounds, RankBounds, ScoreBounds
 from quorate.kv.commands.sorted_sets.results import SCORED_STEPS, read_entries, with_scores
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.commands.members import check_replacement
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SCORE_BYTES, SortedSet, member_of, score_of
 from quorate.kv.parts import release, string_parts

@@ -3,7 +3,7 @@
 from typing import Final
 
 from quorate.kv.commands.streams.arguments import check_name
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.groups import Group
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
 from quorate.kv.table.context import Context

@@ -12,7 +12,7 @@ from quorate.kv.commands.streams.arguments import (
     parse_start,
 )
 from quorate.kv.commands.streams.replies import ReplyMeter
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.streams.blocks import BLOCK_ENTRIES, RECORD_BYTES
 from quorate.kv.data.types.streams.stream import Stream, Trimming

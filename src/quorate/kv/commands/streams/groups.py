@@ -11,7 +11,7 @@ from quorate.kv.commands.streams.arguments import (
     parse_id,
 )
 from quorate.kv.commands.streams.consumers import price_attempt, report_new
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream

@@ -5,7 +5,7 @@ from typing import Final, cast
 
 from quorate.kv.commands.members import check_replacement
 from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISONS, is_met
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
 from quorate.kv.data.values import Growing, String, wrong_type
 from quorate.kv.errors import CommandError

@@ -6,7 +6,7 @@ import msgspec
 
 from quorate.kv.commands.strings.basic import lengthened, string_in
 from quorate.kv.commands.strings.bits import parse_offset
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.errors import CommandError
 from quorate.kv.old_levels import caps
 from quorate.kv.parts import release

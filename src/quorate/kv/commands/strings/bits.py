@@ -11,7 +11,7 @@ from quorate.kv.commands.strings.basic import (
     string_in,
     strings_in,
 )
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.long_strings import joined

@@ -18,7 +18,7 @@ from quorate.kv.commands.strings.comparisons import (
     digest_of,
     is_met,
 )
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.table.access import READ, WRITE, UsedKeys

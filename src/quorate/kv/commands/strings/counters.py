@@ -11,7 +11,7 @@ from quorate.kv.commands.strings.long_double import (
     is_infinity,
     parse_float,
 )
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.errors import CommandError
 from quorate.kv.table.context import Context

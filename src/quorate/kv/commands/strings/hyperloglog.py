@@ -18,7 +18,7 @@ from quorate.kv.commands.strings.hyperloglog_format import (
     is_dense,
     raise_rank,
 )
-from quorate.kv.data.notifier import EventClass
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

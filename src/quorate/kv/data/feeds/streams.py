@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.kv.data.clock import Clock
 from quorate.kv.data.database import Database
-from quorate.kv.data.event_stream import EventStream
+from quorate.kv.data.events.stream import EventStream
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, Feed
 from quorate.kv.data.feeds.table import NO_FEEDS
 from quorate.kv.data.ledger import Ledger

@@ -1,0 +1,338 @@
+"""The commands on hashes: values by field, in one key."""
+
+from collections.abc import Sequence
+from fractions import Fraction
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.members import (
+    LOOKUP_STEPS,
+    REPLY_STEPS,
+    all_members,
+    checked,
+    checked_length,
+    lookup_steps,
+    parse_random_count,
+    pay_for_changes,
+    random_member,
+    random_members,
+)
+from quorate.kv.commands.scanning import scan_members
+from quorate.kv.commands.strings.long_double import (
+    NOT_FINITE,
+    add,
+    format_float,
+    is_infinity,
+    parse_float,
+)
+from quorate.kv.data.events.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.integers import fits_64_bits
+from quorate.protocol.replies import OK, Reply, Shape, Shaped
+
+HASHES = Family("hash", "Hashes")
+_command = partial(HASHES.command, level=5, is_raw=True)
+
+_CHANGE_STEPS: Final = 7
+_DEADLINE_STEPS: Final = 15
+"""Both are prices for one field; the second is added in a hash with deadlines."""
+_FLOAT_STEPS: Final = 300
+_SHORT_PAIRS_BYTES: Final = 512
+"""If all pairs together are this short, values count as names: separating them is not worth it."""
+
+
+def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
+    """Pays for setting or removing this many fields, with names of this total length."""
+    steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
+    context.spend(steps * count)
+    pay_for_changes(context, fields, count, length)
+
+
+def prepare_pairs(
+    context: Context, fields: Hash, pairs: Sequence[bytes], length: int, more_bytes: int = 0
+) -> None:
+    """Pays for setting fields of this total length; refuses them unless they and more bytes fit."""
+    count, name_bytes = len(pairs) // 2, length
+    if length > _SHORT_PAIRS_BYTES:
+        name_bytes = sum(total_length(part[::2]) for part in string_parts(pairs))
+    _pay_for_fields(context, fields, count, name_bytes)
+    growth = fields.size_for(count, length) + more_bytes
+    if not context.keyspace.has_room_for(growth):
+        growth = _growth(fields, pairs) + more_bytes
+    context.check_growth(growth)
+
+
+def _growth(fields: Hash, pairs: Sequence[bytes]) -> int:
+    growth = 0
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field, value = part[position], part[position + 1]
+            old = fields.get(field)
+            if old is None:
+                growth += fields.size_for(1, len(field) + len(value))
+            else:
+                growth += max(0, len(value) - len(old))
+    return growth
+
+
+def free_if_expired(context: Context, key: bytes, fields: Hash, field: bytes) -> None:
+    """Frees a field that has expired, before it is set again."""
+    is_absent = fields.value_at(field, context.keyspace.clock.now_ms) is None
+    if is_absent and fields.pop(field) is not None:
+        context.notify(EventClass.HASH, b"hexpired", key)
+
+
+@HASHES.command(
+    "HSET key field value [field value ...]",
+    "write denyoom fast",
+    "Sets fields of a hash. Answers how many of them are new.",
+    level=2,
+)
+def hset(context: Context, key: bytes, *pairs: bytes) -> Reply:
+    length = checked_length(context, pairs)
+    fields = context.collection(key, Hash)
+    prepare_pairs(context, fields, pairs, length)
+    context.database.prepare_change(key, fields)
+    added = 0
+    for part in string_parts(pairs):
+        for position in range(0, len(part), 2):
+            field = part[position]
+            if fields.deadlines is not None:
+                free_if_expired(context, key, fields, field)
+                fields.set_deadline(field, None)
+            added += fields.set(field, part[position + 1]) is None
+    context.database.update(key, fields)
+    context.notify(EventClass.HASH, b"hset", key)
+    return added
+
+
+@HASHES.command("HGET key field", "readonly fast", "The value of a field, or nil.", level=2)
+def hget(context: Context, key: bytes, field: bytes) -> Reply:
+    return context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms)
+
+
+@HASHES.command(
+    "HMGET key field [field ...]",
+    "readonly fast",
+    "The values of several fields, and nil for missing ones.",
+    level=2,
+)
+def hmget(context: Context, key: bytes, *fields: bytes) -> Reply:
+    return values_of(context, context.collection(key, Hash), fields)
+
+
+def values_of(context: Context, of_key: Hash, fields: Sequence[bytes]) -> list[bytes | None]:
+    """Returns the value of each field or None, unless they are too long for a reply."""
+    now_ms = context.keyspace.clock.now_ms
+    context.spend((LOOKUP_STEPS + REPLY_STEPS) * len(fields))
+    values: list[bytes | None] = []
+    length = 0
+    for part in string_parts(fields):
+        for field in part:
+            value = of_key.value_at(field, now_ms)
+            values.append(value)
+            length += 0 if value is None else len(value)
+    context.check_reply(length)
+    return values
+
+
+@HASHES.command(
+    "HEXISTS key field", "readonly fast", "1 if a field exists, else 0.", level=2, keys="-"
+)
+def hexists(context: Context, key: bytes, field: bytes) -> Reply:
+    return int(hget(context, key, field) is not None)
+
+
+@HASHES.command("HLEN key", "readonly fast", "How many fields a hash has.", level=2, keys="-")
+def hlen(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return len(fields) - fields.expired_at(context.keyspace.clock.now_ms)
+
+
+@HASHES.command(
+    "HDEL key field [field ...]",
+    "write fast",
+    "Removes fields of a hash, and the key with the last one. Answers how many existed.",
+    level=2,
+)
+def hdel(context: Context, key: bytes, *names: bytes) -> Reply:
+    fields, now_ms = context.collection(key, Hash), context.keyspace.clock.now_ms
+    if not len(fields):
+        return 0
+    _pay_for_fields(context, fields, len(names), total_length(names))
+    context.database.prepare_change(key, fields)
+    before = len(fields)
+    for part in string_parts(names):
+        for field in part:
+            if fields.value_at(field, now_ms) is not None:
+                fields.pop(field)
+    context.database.update(key, fields)
+    if len(fields) < before:
+        context.notify_removal(EventClass.HASH, b"hdel", key, fields)
+    return before - len(fields)
+
+
+@HASHES.command(
+    "HMSET key field value [field value ...]",
+    "write denyoom fast",
+    "Sets fields of a hash, as `HSET`. Answers OK.",
+    level=5,
+)
+def hmset(context: Context, key: bytes, *pairs: bytes) -> Reply:
+    hset(context, key, *pairs)
+    return OK
+
+
+@_command(
+    "HSTRLEN key field", "readonly fast", "The length of the value of a field, or 0.", keys="-"
+)
+def hstrlen(context: Context, key: bytes, field: bytes) -> Reply:
+    return len(context.collection(key, Hash).value_at(field, context.keyspace.clock.now_ms) or b"")
+
+
+# ---------------------------------------------------------------------- changes of one field
+
+
+def _store(
+    context: Context, key: bytes, fields: Hash, field: bytes, value: bytes, event: bytes
+) -> None:
+    """Sets a field. One that exists keeps its time to live."""
+    pair = [field, value]
+    prepare_pairs(context, fields, pair, checked_length(context, pair))
+    context.database.prepare_change(key, fields)
+    if fields.deadlines is not None:
+        free_if_expired(context, key, fields, field)
+    fields.set(field, value)
+    context.database.update(key, fields)
+    context.notify(EventClass.HASH, event, key)
+
+
+@_command(
+    "HSETNX key field value",
+    "write denyoom fast",
+    "Sets a field that does not exist. Answers 1, or 0 if it exists.",
+)
+def hsetnx(context: Context, key: bytes, field: bytes, value: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    if fields.value_at(field, context.keyspace.clock.now_ms) is not None:
+        return 0
+    _store(context, key, fields, field, value, b"hset")
+    return 1
+
+
+@_command(
+    "HINCRBY key field increment",
+    "write denyoom fast",
+    "Adds to the integer in a field, which begins with 0. Answers the sum.",
+    keys="rw",
+)
+def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Reply:
+    total = parse_integer(increment)
+    fields = context.collection(key, Hash)
+    old = fields.value_at(field, context.keyspace.clock.now_ms)
+    try:
+        total += 0 if old is None else parse_integer(old)
+    except CommandError:
+        raise CommandError("hash value is not an integer") from None
+    if not fits_64_bits(total):
+        raise CommandError("increment or decrement would overflow")
+    _store(context, key, fields, field, str(total).encode(), b"hincrby")
+    return total
+
+
+def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction:
+    try:
+        return parse_float(text)
+    except CommandError:
+        raise CommandError(if_infinite if is_infinity(text) else if_invalid) from None
+
+
+@_command(
+    "HINCRBYFLOAT key field number",
+    "write denyoom fast",
+    "Adds to the number in a field, which begins with 0. Answers the sum, with up to 17 decimals.",
+    keys="rw",
+)
+def hincrbyfloat(context: Context, key: bytes, field: bytes, number: bytes) -> Reply:
+    context.spend(_FLOAT_STEPS)
+    increment = _parse_finite(
+        number, if_infinite="value is NaN or Infinity", if_invalid="value is not a valid float"
+    )
+    fields = context.collection(key, Hash)
+    old = fields.value_at(field, context.keyspace.clock.now_ms)
+    before = _parse_finite(
+        b"0" if old is None else old,
+        if_infinite=NOT_FINITE,
+        if_invalid="hash value is not a float",
+    )
+    total = format_float(add(before, increment))
+    context.check_reply(len(total))
+    _store(context, key, fields, field, total, b"hincrbyfloat")
+    return total
+
+
+# ---------------------------------------------------------------------- many fields
+
+
+def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bool) -> list[bytes]:
+    """Returns the values of fields, each after its name if `has_names`. Consumes `names`."""
+    context.spend_always(lookup_steps(names) + REPLY_STEPS * len(names))
+    arguments: list[bytes] = []
+    for part in string_parts(names):
+        for name in part:
+            if has_names:
+                arguments.append(name)
+            arguments.append(fields.get(name) or b"")
+    release(names)
+    return checked(context, arguments)
+
+
+@_command("HGETALL key", "readonly", "All fields of a hash, each with its value.")
+def hgetall(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return Shaped(Shape.MAP, _values(context, fields, all_members(context, fields), has_names=True))
+
+
+@_command("HKEYS key", "readonly", "All fields of a hash.")
+def hkeys(context: Context, key: bytes) -> Reply:
+    return checked(context, all_members(context, context.collection(key, Hash)))
+
+
+@_command("HVALS key", "readonly", "All values of a hash, in the order of `HKEYS`.")
+def hvals(context: Context, key: bytes) -> Reply:
+    fields = context.collection(key, Hash)
+    return _values(context, fields, all_members(context, fields), has_names=False)
+
+
+@_command(
+    "HRANDFIELD key [count [WITHVALUES]]",
+    "readonly",
+    "A random field, or up to `count` distinct ones. With a negative count, fields may repeat.",
+)
+def hrandfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    if not arguments:
+        return random_member(context, context.collection(key, Hash))
+    count, has_values = parse_random_count(arguments, b"WITHVALUES")
+    fields = context.collection(key, Hash)
+    names = checked(context, random_members(context, fields, count))
+    return (
+        Shaped(Shape.PAIRS, _values(context, fields, names, has_names=True))
+        if has_values
+        else names
+    )
+
+
+@_command(
+    "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
+    "readonly",
+    "Goes through the fields of a hash and their values, as `SCAN` goes through keys.",
+    is_slow=True,
+)
+def hscan(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return scan_members(context, key, Hash, arguments, lambda value: value)

@@ -1,0 +1,230 @@
+"""The commands on times to live of single fields of a hash. Each answers a number per field."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import chain
+from typing import Final
+
+from quorate.kv.commands.members import check_additions, pay_for_changes
+from quorate.kv.data.events.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import string_parts
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import parse_at_least
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.replies import Reply
+
+FIELD_EXPIRY = Family("hash", "Fields that expire")
+_command = partial(FIELD_EXPIRY.command, level=5, is_raw=True)
+
+FIELDS_SYNTAX: Final = "FIELDS numfields field [field ...]"
+_IF_FIELDS: Final = f"[NX | XX | GT | LT] {FIELDS_SYNTAX}"
+LATEST_FIELD_DEADLINE_MS: Final = 2**46 - 1
+_SECOND_MS: Final = 1000
+_READ_STEPS: Final = 8
+_CHANGE_STEPS: Final = 20
+
+_NO_FIELD: Final = -2
+_NO_DEADLINE: Final = -1
+_UNCHANGED: Final = 0
+_CHANGED: Final = 1
+_REMOVED: Final = 2
+
+
+def parse_fields(
+    arguments: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
+) -> tuple[bytes, ...]:
+    if arguments[0].upper() != b"FIELDS":
+        raise CommandError("Mandatory argument FIELDS is missing or not at the right position")
+    if parse_at_least(arguments[1], 1, wrong_number) != len(arguments) - 2:
+        raise CommandError("The `numfields` parameter must match the number of arguments")
+    return arguments[2:]
+
+
+def each_name(names: Sequence[bytes]) -> Iterator[bytes]:
+    """Returns the names, with pause points."""
+    return chain.from_iterable(string_parts(names))
+
+
+def pay_for_deadlines(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
+    context.spend_always(_CHANGE_STEPS * len(names))
+    pay_for_changes(context, fields, len(names), total_length(names))
+
+
+def _deadline(context: Context, fields: Hash, field: bytes) -> int:
+    """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
+    deadline_ms = fields.deadline(field)
+    if deadline_ms is None:
+        return _NO_FIELD if fields.get(field) is None else _NO_DEADLINE
+    return deadline_ms if deadline_ms > context.keyspace.clock.now_ms else _NO_FIELD
+
+
+def origin_ms(context: Context) -> int:
+    """Returns the time of `Clock` that corresponds to Unix time 0."""
+    return -context.keyspace.clock.shift_ms
+
+
+def _times(
+    context: Context, key: bytes, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
+) -> Reply:
+    """Returns how long after `start_ms` fields expire, rounded up."""
+    fields, names = context.collection(key, Hash), parse_fields(arguments)
+    context.spend_always(_READ_STEPS * len(names))
+    return [
+        each if each < 0 else max(0, each - start_ms + unit_ms - 1) // unit_ms
+        for each in map(partial(_deadline, context, fields), each_name(names))
+    ]
+
+
+@_command(
+    f"HTTL key {FIELDS_SYNTAX}",
+    "readonly fast",
+    "How many seconds each field still has; -1 if it does not expire, -2 if it does not exist.",
+)
+def httl(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, context.time_ms, _SECOND_MS)
+
+
+@_command(f"HPTTL key {FIELDS_SYNTAX}", "readonly fast", "As `HTTL`, in milliseconds.")
+def hpttl(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, context.time_ms, 1)
+
+
+@_command(
+    f"HEXPIRETIME key {FIELDS_SYNTAX}",
+    "readonly fast",
+    "When each field expires, in seconds since 1970; -1 and -2 as for `HTTL`.",
+)
+def hexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, origin_ms(context), _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIRETIME key {FIELDS_SYNTAX}", "readonly fast", "As `HEXPIRETIME`, in milliseconds."
+)
+def hpexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    return _times(context, key, arguments, origin_ms(context), 1)
+
+
+def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
+    if old_ms == _NO_DEADLINE:  # later than any time
+        return condition not in {b"XX", b"GT"}
+    if condition == b"GT":
+        return new_ms > old_ms
+    return new_ms < old_ms if condition == b"LT" else condition != b"NX"
+
+
+def check_deadline_room(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
+    """Refuses deadlines for these fields if they would not fit."""
+    if context.keyspace.max_memory:
+        existing = [name for name in each_name(names) if fields.get(name) is not None]
+        check_additions(context, fields.deadlines or SortedSet(), existing, total_length(existing))
+
+
+def parse_deadline(context: Context, command: str, time: bytes, start_ms: int, unit_ms: int) -> int:
+    """Returns the deadline of fields that is this many units after `start_ms`."""
+    deadline_ms = start_ms + parse_integer(time) * unit_ms
+    if deadline_ms < start_ms:
+        raise CommandError("invalid expire time, must be >= 0")
+    if deadline_ms - origin_ms(context) > LATEST_FIELD_DEADLINE_MS:
+        raise CommandError(f"invalid expire time in '{command}' command")
+    return deadline_ms
+
+
+def _expire(
+    context: Context, command: str, arguments: tuple[bytes, ...], start_ms: int, unit_ms: int
+) -> Reply:
+    """Lets fields expire some time after `start_ms`. The arguments begin with the key."""
+    key = arguments[0]
+    fields = context.collection(key, Hash)
+    deadline_ms = parse_deadline(context, command, arguments[1], start_ms, unit_ms)
+    condition = arguments[2].upper()
+    rest = arguments[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else arguments[2:]
+    names = parse_fields(rest, "Parameter `numFields` should be greater than 0")
+    pay_for_deadlines(context, fields, names)
+    if deadline_ms > context.time_ms:
+        check_deadline_room(context, fields, names)
+    results: list[int] = []
+    has_changed = False
+    for name in each_name(names):
+        old_ms = _deadline(context, fields, name)
+        if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
+            results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
+            continue
+        if not has_changed:
+            context.database.prepare_change(key, fields)
+            has_changed = True
+        if deadline_ms > context.time_ms:
+            fields.set_deadline(name, deadline_ms)
+            results.append(_CHANGED)
+        else:
+            fields.pop(name)
+            results.append(_REMOVED)
+    if has_changed:
+        context.database.update(key, fields)
+        event = b"hexpire" if deadline_ms > context.time_ms else b"hdel"
+        context.notify_removal(EventClass.HASH, event, key, fields)
+    return results
+
+
+@_command(
+    f"HEXPIRE key seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "Lets fields expire, with conditions as for `EXPIRE`. Answers for each field 1, or 2 if it is "
+    "removed at once, 0 if the condition is not met, -2 if it does not exist.",
+)
+def hexpire(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hexpire", arguments, context.time_ms, _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIRE key milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, in milliseconds.",
+)
+def hpexpire(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hpexpire", arguments, context.time_ms, 1)
+
+
+@_command(
+    f"HEXPIREAT key unix-time-seconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in seconds since 1970.",
+)
+def hexpireat(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hexpireat", arguments, origin_ms(context), _SECOND_MS)
+
+
+@_command(
+    f"HPEXPIREAT key unix-time-milliseconds {_IF_FIELDS}",
+    "write denyoom fast",
+    "As `HEXPIRE`, at a date in milliseconds since 1970.",
+)
+def hpexpireat(context: Context, *arguments: bytes) -> Reply:
+    return _expire(context, "hpexpireat", arguments, origin_ms(context), 1)
+
+
+@_command(
+    f"HPERSIST key {FIELDS_SYNTAX}",
+    "write fast",
+    "Removes the times to live of fields. Answers for each field 1; -1 and -2 as for `HTTL`.",
+)
+def hpersist(context: Context, key: bytes, *arguments: bytes) -> Reply:
+    fields, names = context.collection(key, Hash), parse_fields(arguments)
+    pay_for_deadlines(context, fields, names)
+    if all(_deadline(context, fields, name) < 0 for name in each_name(names)):
+        return [_deadline(context, fields, name) for name in each_name(names)]
+    context.database.prepare_change(key, fields)
+    results: list[int] = []
+    for name in each_name(names):
+        old_ms = _deadline(context, fields, name)
+        if old_ms > 0:
+            fields.set_deadline(name, None)
+        results.append(_CHANGED if old_ms > 0 else old_ms)
+    context.database.update(key, fields)
+    context.notify(EventClass.HASH, b"hpersist", key)
+    return results

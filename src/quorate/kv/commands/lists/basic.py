@@ -1,0 +1,315 @@
+"""The commands on the ends and the positions of lists; searches are in `search`."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from quorate.kv.commands.members import REPLY_STEPS, checked_length
+from quorate.kv.data.events.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.list_value import List
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family, Returns
+from quorate.kv.table.parsing import (
+    index_range,
+    keys_to_pop,
+    parse_count,
+    parse_either,
+    parse_multi_pop,
+)
+from quorate.kv.table.syntax import parse_integer
+from quorate.protocol.replies import NULL_ARRAY, OK, Reply
+
+LISTS = Family("list", "Lists")
+_command = partial(LISTS.command, level=5, is_raw=True)
+
+_DROP_STEPS: Final = 1
+_COPY_STEPS: Final = 1
+"""Both are prices for one element."""
+REPLACE_STEPS: Final = 30
+"""To rebuild a chunk of a list."""
+_SKIPPED_PER_STEP: Final = 256
+"""Elements on the way from the nearer end to a position."""
+
+
+def check_elements(context: Context, elements: List, new: Sequence[bytes]) -> None:
+    """Refuses new elements of a list if one is too long, or if they would not fit."""
+    context.check_growth(elements.size_for(len(new), checked_length(context, new)))
+
+
+def read_range(context: Context, elements: List, start: int, stop: int, steps: int) -> list[bytes]:
+    """Returns a range. Pays for seeking to its start, and `steps` for each element."""
+    context.spend_always(_steps_to(elements, start) + steps * (stop - start))
+    return elements.between(start, stop)
+
+
+def _steps_to(elements: List, position: int) -> int:
+    return min(position, len(elements) - position) // _SKIPPED_PER_STEP
+
+
+# ---------------------------------------------------------------------- pushing
+
+
+@_command(
+    "LPUSH key element [element ...]",
+    "write denyoom fast",
+    "Adds elements at the left end of a list, one after the other. Answers its length.",
+    is_push=True,
+)
+def lpush(context: Context, key: bytes, *new: bytes) -> Reply:
+    return _push(context, key, context.collection(key, List), new, is_left=True)
+
+
+@_command(
+    "RPUSH key element [element ...]",
+    "write denyoom fast",
+    "Adds elements at the right end of a list. Answers its length.",
+    is_push=True,
+)
+def rpush(context: Context, key: bytes, *new: bytes) -> Reply:
+    return _push(context, key, context.collection(key, List), new, is_left=False)
+
+
+@_command(
+    "LPUSHX key element [element ...]", "write denyoom fast", "As `LPUSH`, if the list exists."
+)
+def lpushx(context: Context, key: bytes, *new: bytes) -> Reply:
+    elements = context.collection(key, List)
+    return _push(context, key, elements, new, is_left=True) if len(elements) else 0
+
+
+@_command(
+    "RPUSHX key element [element ...]", "write denyoom fast", "As `RPUSH`, if the list exists."
+)
+def rpushx(context: Context, key: bytes, *new: bytes) -> Reply:
+    elements = context.collection(key, List)
+    return _push(context, key, elements, new, is_left=False) if len(elements) else 0
+
+
+def _push(
+    context: Context, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool
+) -> int:
+    check_elements(context, elements, new)
+    context.spend(_COPY_STEPS * len(new))
+    return _add(context, key, elements, new, is_left=is_left)
+
+
+def _add(
+    context: Context, key: bytes, elements: List, new: Sequence[bytes], *, is_left: bool
+) -> int:
+    context.database.prepare_change(key, elements)
+    elements.push(new, is_left=is_left)
+    context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lpush" if is_left else b"rpush", key)
+    return len(elements)
+
+
+# ---------------------------------------------------------------------- popping
+
+
+@_command(
+    "LPOP key [count]",
+    "write fast",
+    "Removes the first element of a list, or several. Answers them, or nil.",
+    keys="rw",
+)
+def lpop(context: Context, key: bytes, *count: bytes) -> Reply:
+    return _pop(context, key, count, is_left=True)
+
+
+@_command(
+    "RPOP key [count]",
+    "write fast",
+    "Removes the last element of a list, or several. Answers them, or nil.",
+    keys="rw",
+)
+def rpop(context: Context, key: bytes, *count: bytes) -> Reply:
+    return _pop(context, key, count, is_left=False)
+
+
+def _pop(context: Context, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> Reply:
+    if len(count) > 1:
+        name = "lpop" if is_left else "rpop"
+        raise CommandError(f"wrong number of arguments for '{name}' command")
+    if count:
+        popped = _pop_several(context, key, parse_count(count[0]), is_left=is_left)
+        return NULL_ARRAY if popped is None else popped
+    elements = context.collection(key, List)
+    if not len(elements):
+        return None
+    element = elements.end(is_left=is_left)
+    context.check_reply(len(element))
+    _drop(context, key, elements, 1, is_left=is_left)
+    return element
+
+
+@_command(
+    "LMPOP numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
+    "write movablekeys",
+    "Pops from the first of these lists that exists. Answers its key and the elements, or nil.",
+    keys=keys_to_pop,
+)
+def lmpop(context: Context, *arguments: bytes) -> Reply:
+    keys, is_left, count = parse_multi_pop(arguments, b"LEFT", b"RIGHT")
+    for part in string_parts(keys):
+        for key in part:
+            popped = _pop_several(context, key, count, is_left=is_left, other_bytes=len(key))
+            if popped is not None:
+                return [key, popped]
+    return NULL_ARRAY
+
+
+def _pop_several(
+    context: Context, key: bytes, count: int, *, is_left: bool, other_bytes: int = 0
+) -> list[bytes] | None:
+    """Returns None if there is no list. `other_bytes` is the size of the rest of the reply."""
+    elements = context.collection(key, List)
+    if not len(elements):
+        return None
+    if not count:
+        return []
+    count = min(count, len(elements))
+    start = 0 if is_left else len(elements) - count
+    popped = read_range(context, elements, start, start + count, REPLY_STEPS + _DROP_STEPS)
+    context.check_reply(other_bytes + total_length(popped))
+    _drop(context, key, elements, count, is_left=is_left)
+    if not is_left:
+        popped.reverse()
+    return popped
+
+
+def _drop(context: Context, key: bytes, elements: List, count: int, *, is_left: bool) -> None:
+    context.database.prepare_change(key, elements)
+    elements.drop(count, is_left=is_left)
+    context.database.update(key, elements)
+    context.notify_removal(EventClass.LIST, b"lpop" if is_left else b"rpop", key, elements)
+
+
+@_command(
+    "LMOVE source destination <LEFT | RIGHT> <LEFT | RIGHT>",
+    "write denyoom",
+    "Moves an element from one end of a list to one end of a list. Answers it, or nil.",
+    keys="rw w",
+    returns=Returns.ELEMENT,
+)
+def lmove(
+    context: Context, source: bytes, destination: bytes, from_end: bytes, to_end: bytes
+) -> Reply:
+    is_from_left = parse_either(from_end, b"LEFT", b"RIGHT")
+    is_to_left = parse_either(to_end, b"LEFT", b"RIGHT")
+    origin = context.collection(source, List)
+    if not len(origin):
+        return None
+    target = origin if destination == source else context.collection(destination, List)
+    element = origin.end(is_left=is_from_left)
+    context.check_reply(len(element))
+    checked_length(context, [element])
+    # The push comes first, so that a list of one element that rotates keeps its time to live.
+    _add(context, destination, target, [element], is_left=is_to_left)
+    _drop(context, source, origin, 1, is_left=is_from_left)
+    return element
+
+
+@_command(
+    "RPOPLPUSH source destination",
+    "write denyoom",
+    "As `LMOVE` with `RIGHT LEFT`.",
+    keys="rw w",
+    returns=Returns.ELEMENT,
+)
+def rpoplpush(context: Context, source: bytes, destination: bytes) -> Reply:
+    return lmove(context, source, destination, b"RIGHT", b"LEFT")
+
+
+# ---------------------------------------------------------------------- positions
+
+
+@_command("LLEN key", "readonly fast", "How many elements a list has.", keys="-")
+def llen(context: Context, key: bytes) -> Reply:
+    return len(context.collection(key, List))
+
+
+@_command(
+    "LINDEX key index", "readonly", "The element at an index, or nil. 0 is the first, -1 the last."
+)
+def lindex(context: Context, key: bytes, index: bytes) -> Reply:
+    elements = context.collection(key, List)
+    position = _reach(context, elements, index) if len(elements) else None
+    if position is None:
+        return None
+    element = elements.at(position)
+    context.check_reply(len(element))
+    return element
+
+
+@_command("LSET key index element", "write denyoom", "Replaces the element at an index.")
+def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
+    elements = context.collection(key, List)
+    if not len(elements):
+        raise CommandError("no such key")
+    position = _reach(context, elements, index)
+    if position is None:
+        raise CommandError("index out of range")
+    length = checked_length(context, [element])
+    if not context.keyspace.has_room_for(length):
+        length -= len(elements.at(position))
+    context.check_growth(length)
+    context.spend(REPLACE_STEPS)
+    context.database.prepare_change(key, elements)
+    elements.replace(position, position + 1, [element])
+    context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lset", key)
+    return OK
+
+
+def _reach(context: Context, elements: List, index: bytes) -> int | None:
+    """Returns the position of an index and pays for seeking to it; None if it is out of range."""
+    position = parse_integer(index)
+    if not -len(elements) <= position < len(elements):
+        return None
+    position %= len(elements)
+    context.spend_always(_steps_to(elements, position))
+    return position
+
+
+@_command(
+    "LRANGE key start stop", "readonly", "The elements from one index to another, both included."
+)
+def lrange(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
+    elements, start, stop = _range(context, key, first, last)
+    found = read_range(context, elements, start, stop, REPLY_STEPS)
+    if elements.content_bytes > context.max_reply_bytes:
+        context.check_reply(total_length(found))
+    return found
+
+
+@_command("LTRIM key start stop", "write", "Keeps only the elements from one index to another.")
+def ltrim(context: Context, key: bytes, first: bytes, last: bytes) -> Reply:
+    elements, start, stop = _range(context, key, first, last)
+    dropped = len(elements) - (stop - start)
+    if dropped > stop - start:  # a new list is less work, and the old one is freed in steps
+        kept = List()
+        span = read_range(context, elements, start, stop, _COPY_STEPS)
+        kept.push(span, is_left=False)
+        release(span)
+        context.database.update(key, kept)
+    elif dropped:
+        context.spend_always(_DROP_STEPS * dropped)
+        context.database.prepare_change(key, elements)
+        elements.drop(dropped - start, is_left=False)
+        elements.drop(start, is_left=True)
+        context.database.update(key, elements)
+    if dropped or start < stop:  # as in Redis, also if nothing was dropped
+        context.notify(EventClass.LIST, b"ltrim", key)
+        if start == stop:
+            context.notify(EventClass.GENERIC, b"del", key)
+    return OK
+
+
+def _range(context: Context, key: bytes, first: bytes, last: bytes) -> tuple[List, int, int]:
+    first_index, last_index = parse_integer(first), parse_integer(last)
+    elements = context.collection(key, List)
+    start, stop = index_range(first_index, last_index, len(elements))
+    return elements, start, stop

@@ -1,0 +1,162 @@
+"""The commands that search a list for an element.
+
+They pay for each block of elements before they look at it, so they work near the end of any list.
+"""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from quorate.kv.commands.lists.basic import REPLACE_STEPS, check_elements, read_range
+from quorate.kv.commands.members import REPLY_STEPS, checked_length
+from quorate.kv.data.events.notifier import EventClass
+from quorate.kv.data.types.collection import total_length
+from quorate.kv.data.types.list_value import List
+from quorate.kv.errors import CommandError
+from quorate.kv.parts import release, string_parts
+from quorate.kv.table.context import Context
+from quorate.kv.table.definition import Family
+from quorate.kv.table.parsing import parse_at_least, parse_either, parse_signed_count, syntax_error
+from quorate.protocol.replies import Reply
+from quorate.slices import PART_ITEMS, pause_point
+
+LIST_SEARCH = Family("list", "Elements by their value")
+_command = partial(LIST_SEARCH.command, level=5, is_raw=True)
+
+_FIRST_BLOCK: Final = 16
+_LONGEST_BLOCK: Final = 1024
+_COMPARED_PER_STEP: Final = 4
+_COMPARED_BYTES_PER_STEP: Final = 512
+_SHORT_BYTES: Final = 64
+"""The bytes of a shorter element are not worth counting."""
+_MATCH_STEPS: Final = 1
+_REWRITE_STEPS: Final = 1
+"""For each element from the first to the last one that is removed."""
+
+
+def _find(
+    context: Context, elements: List, wanted: bytes, *, is_left: bool, count: int, within: int = 0
+) -> list[int]:
+    """Returns the positions of `count` matches in the `within` elements at one end; 0 means all."""
+    length = len(elements)
+    count, within = count or length, min(within or length, length)
+    rest = elements.from_end(is_left=is_left)
+    positions: list[int] = []
+    seen = 0
+    while seen < within and len(positions) < count:
+        size = min(_FIRST_BLOCK + seen, _LONGEST_BLOCK, within - seen)
+        context.spend_always(size // _COMPARED_PER_STEP)
+        block = [*islice(rest, size)]
+        parts: Iterable[Sequence[bytes]] = (block,)
+        if len(wanted) >= _SHORT_BYTES:
+            context.spend_always(
+                min(size * len(wanted), total_length(block)) // _COMPARED_BYTES_PER_STEP
+            )
+            parts = string_parts(block)
+        before = len(positions)
+        for part in parts:
+            offset = -1
+            for _ in range(min(part.count(wanted), count - len(positions))):
+                offset = part.index(wanted, offset + 1)
+                positions.append(seen + offset if is_left else length - 1 - seen - offset)
+            seen += len(part)
+        context.spend_always(_MATCH_STEPS * (len(positions) - before))
+    return positions
+
+
+@_command(
+    "LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
+    "readonly",
+    "The index of an element, or nil; with `COUNT` several. A negative rank searches backward.",
+)
+def lpos(context: Context, key: bytes, element: bytes, *options: bytes) -> Reply:
+    rank, count, within = _parse_search(options)
+    elements, skipped = context.collection(key, List), abs(rank) - 1
+    matches = 0 if count == 0 else skipped + (count or 1)
+    positions = _find(context, elements, element, is_left=rank > 0, count=matches, within=within)
+    del positions[: min(skipped, len(positions))]
+    if count is None:
+        return positions[0] if positions else None
+    context.spend_always(REPLY_STEPS * len(positions))
+    return positions
+
+
+def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
+    """Returns `RANK`, `COUNT` and `MAXLEN`."""
+    rank, within = 1, 0
+    count: int | None = None
+    for position in range(1, len(options), 2):
+        if position > PART_ITEMS:
+            pause_point()
+        name, value = options[position - 1].upper(), options[position]
+        if name == b"RANK":
+            rank = parse_signed_count(value)
+            if not rank:
+                raise CommandError(
+                    "RANK can't be zero: use 1 to start from the first match, 2 from the second "
+                    "... or use negative to start from the end of the list"
+                )
+        elif name == b"COUNT":
+            count = parse_at_least(value, 0, "COUNT can't be negative")
+        elif name == b"MAXLEN":
+            within = parse_at_least(value, 0, "MAXLEN can't be negative")
+        else:
+            raise syntax_error()
+    if len(options) % 2:
+        raise syntax_error()
+    return rank, count, within
+
+
+@_command(
+    "LINSERT key <BEFORE | AFTER> pivot element",
+    "write denyoom",
+    "Adds an element beside the first `pivot`. Answers the length, or -1 if there is no `pivot`.",
+)
+def linsert(context: Context, key: bytes, side: bytes, pivot: bytes, element: bytes) -> Reply:
+    is_before = parse_either(side, b"BEFORE", b"AFTER")
+    elements = context.collection(key, List)
+    if not len(elements):
+        return 0
+    checked_length(context, [element])
+    found = _find(context, elements, pivot, is_left=True, count=1)
+    if not found:
+        return -1
+    check_elements(context, elements, [element])
+    context.spend(REPLACE_STEPS)
+    context.database.prepare_change(key, elements)
+    elements.replace(found[0], found[0] + 1, [element, pivot] if is_before else [pivot, element])
+    context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"linsert", key)
+    return len(elements)
+
+
+@_command(
+    "LREM key count element",
+    "write",
+    "Removes an element `count` times: from the right if negative, all for 0. Answers how often.",
+)
+def lrem(context: Context, key: bytes, count: bytes, element: bytes) -> Reply:
+    signed = parse_signed_count(count)
+    elements = context.collection(key, List)
+    found = _find(context, elements, element, is_left=signed >= 0, count=abs(signed))
+    if not found:
+        return 0
+    removed, start, stop = len(found), min(found[0], found[-1]), max(found[0], found[-1]) + 1
+    release(found)
+    if removed == len(elements):
+        context.notify(EventClass.LIST, b"lrem", key)
+        context.delete(key)
+        return removed
+    context.spend(REPLACE_STEPS)
+    span = read_range(context, elements, start, stop, _REWRITE_STEPS)
+    kept: list[bytes] = []
+    for part in string_parts(span):
+        kept += [each for each in part if each != element]
+    release(span)
+    context.database.prepare_change(key, elements)
+    elements.replace(start, stop, kept)
+    context.database.update(key, elements)
+    context.notify(EventClass.LIST, b"lrem", key)
+    release(kept)
+    return removed

@@ -1,0 +1,162 @@
+"""Key-space events: each change of a key is named as Redis names it, and published if wanted.
+
+The feeds get every event, whatever `notify-keyspace-events` says.
+
+An event follows its change, so its work cannot be refused. Only the matching of patterns can be
+long. If that passes the ceiling on work, the remaining events of the entry are dropped, and the
+nodes close their subscribers, which thus never see a gap.
+"""
+
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+from quorate.kv.data.events.publisher import Publisher
+from quorate.kv.data.events.records import MessagesDropped
+from quorate.kv.data.events.stream import EventStream
+from quorate.kv.errors import CommandError
+from quorate.kv.work import ENTRY_STEPS
+
+
+class EventClass:
+    """The bits of `notify-keyspace-events`. Snapshots hold them, so level 7 fixes them."""
+
+    KEYSPACE: Final = 1 << 0
+    KEYEVENT: Final = 1 << 1
+    """These two choose the channels."""
+    GENERIC: Final = 1 << 2
+    STRING: Final = 1 << 3
+    LIST: Final = 1 << 4
+    SET: Final = 1 << 5
+    HASH: Final = 1 << 6
+    SORTED_SET: Final = 1 << 7
+    EXPIRED: Final = 1 << 8
+    EVICTED: Final = 1 << 9
+    STREAM: Final = 1 << 10
+    MODULE: Final = 1 << 11
+    """Has no events."""
+    NEW: Final = 1 << 12
+
+
+_CHANNELS: Final = EventClass.KEYSPACE | EventClass.KEYEVENT
+_ALL: Final = EventClass.NEW - EventClass.GENERIC
+"""The classes of the letter `A`: all below `NEW`."""
+_LETTERS: Final = {
+    "A": _ALL,
+    "g": EventClass.GENERIC,
+    "$": EventClass.STRING,
+    "l": EventClass.LIST,
+    "s": EventClass.SET,
+    "h": EventClass.HASH,
+    "z": EventClass.SORTED_SET,
+    "x": EventClass.EXPIRED,
+    "e": EventClass.EVICTED,
+    "t": EventClass.STREAM,
+    "d": EventClass.MODULE,
+    "n": EventClass.NEW,
+    "K": EventClass.KEYSPACE,
+    "E": EventClass.KEYEVENT,
+}
+"""In the order in which Redis shows them."""
+
+
+def parse_classes(text: bytes) -> int:
+    """Parses a value of `notify-keyspace-events`."""
+    letters = set(text.decode("latin-1"))
+    if not letters <= {"m", *_LETTERS}:
+        raise CommandError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+    if "m" in letters:
+        raise CommandError("the class 'm' is not supported: reads do not pass through the log")
+    classes = 0
+    for letter in letters:
+        classes |= _LETTERS[letter]
+    return classes
+
+
+def show_classes(classes: int) -> str:
+    """Returns the text that `parse_classes` turns into these classes."""
+    text = ""
+    for letter, bits in _LETTERS.items():
+        if classes & bits == bits:
+            text += letter
+            classes &= ~bits
+    return text
+
+
+class Recorder(Protocol):
+    """The `FeedStreams`."""
+
+    def record(self, event: bytes, key: bytes, database: object) -> int: ...
+
+
+class _OverBudgetError(Exception):
+    """The events of the present entry have used up their work."""
+
+
+class Notifier:
+    """Receives the key-space events of all databases.
+
+    Args:
+        publisher: publishes them.
+        events: gets `MessagesDropped`.
+        databases: the keyspace's own list, in which the position of a database is its number.
+
+    Attributes:
+        is_active: whether any event is published or recorded; read-only.
+        reports_sets: whether a plain `SET` publishes events, apart from `expired`; read-only.
+    """
+
+    def __init__(
+        self, publisher: Publisher, events: EventStream, databases: Sequence[object]
+    ) -> None:
+        self.is_active = False
+        self.reports_sets = False
+        self._classes = 0  # the setting, or 0 if it lets no event be published
+        self._recorder: Recorder | None = None
+        self._publisher = publisher
+        self._events = events
+        self._databases = databases
+        self._max_steps = 0
+        self._entry_steps = 0  # of publishing
+        self._untaken_steps = 0
+
+    def configure(self, classes: int, max_steps: int, recorder: Recorder | None) -> None:
+        """Sets `notify-keyspace-events`, the ceiling on the work of a command, and the feeds."""
+        self._classes = classes if classes & _CHANNELS and classes & ~_CHANNELS else 0
+        self._recorder = recorder
+        self.is_active = self._classes != 0 or recorder is not None
+        self.reports_sets = bool(self._classes & (EventClass.STRING | EventClass.NEW))
+        self._max_steps = ENTRY_STEPS + max_steps
+
+    def begin_entry(self) -> None:
+        self._entry_steps = self._untaken_steps = 0
+
+    def take_steps(self) -> int:
+        """Returns the work of publishing and recording since the last call in this entry."""
+        steps, self._untaken_steps = self._untaken_steps, 0
+        return steps
+
+    def notify(self, event_class: int, event: bytes, key: bytes, database: object) -> None:
+        """Reports a change of a key in a `Database`. It may pause, and never fails."""
+        if self._recorder is not None:
+            steps = self._recorder.record(event, key, database)
+            self._untaken_steps += steps
+        if self._classes & event_class:
+            before = self._entry_steps
+            self._publish(event, key, self._databases.index(database))
+            self._untaken_steps += self._entry_steps - before
+
+    def _publish(self, event: bytes, key: bytes, number: int) -> None:
+        classes, publisher = self._classes, self._publisher
+        try:
+            if classes & EventClass.KEYSPACE:
+                publisher.publish(b"__keyspace@%d__:%b" % (number, key), event, self._spend)
+            if classes & EventClass.KEYEVENT:
+                publisher.publish(b"__keyevent@%d__:%b" % (number, event), key, self._spend)
+        except _OverBudgetError:
+            self._events.add_unless_repeated(MessagesDropped())
+
+    def _spend(self, steps: int) -> None:
+        if self._entry_steps + steps > self._max_steps:
+            self._entry_steps = max(self._entry_steps, self._max_steps)
+            raise _OverBudgetError
+        self._entry_steps += steps

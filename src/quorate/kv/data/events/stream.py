@@ -1,0 +1,131 @@
+"""Collects the events of the state machine until its node takes them."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.kv.data.events.records import (
+    AllKeysChanged,
+    Event,
+    KeyChanged,
+    KeysTracked,
+    Published,
+    StateChange,
+)
+from quorate.kv.data.journal import Journal
+from quorate.slices import end_slice
+
+RELEASED_AT_ONCE: Final = 2_000
+"""The node handles this many events in a few milliseconds."""
+
+
+class KeyInterest:
+    """The keys for which a node wants `KeyChanged`, by name alone.
+
+    It belongs to the node, and so outlives a machine that a snapshot replaces. Several parts of the
+    node may ask for one key: each `add` is paired with a `remove`.
+
+    Attributes:
+        is_active: whether any key is wanted; read-only.
+    """
+
+    def __init__(self) -> None:
+        self.is_active = False
+        self._counts: dict[bytes | None, int] = {}
+        self._provisional: list[bytes] = []
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._counts or None in self._counts
+
+    def add(self, key: bytes | None) -> None:
+        """Asks for the changes of a key; None stands for all keys."""
+        self._counts[key] = self._counts.get(key, 0) + 1
+        self.is_active = True
+
+    def remove(self, key: bytes | None) -> None:
+        self._counts[key] -= 1
+        if not self._counts[key]:
+            del self._counts[key]
+            self.is_active = bool(self._counts)
+
+    def add_provisionally(self, keys: list[bytes]) -> None:
+        """Asks for keys until the node takes the events, and so can ask for them itself."""
+        self._provisional += keys
+        for key in keys:
+            self.add(key)
+
+    def remove_provisional(self) -> None:
+        while self._provisional:
+            self.remove(self._provisional.pop())
+
+
+class EventStream:
+    """The events that the node has not taken yet.
+
+    Attributes:
+        has_listener: without one, no event is kept.
+        interest: the keys that `key_changed` reports.
+        held: the changes of the open recording, which `Keyspace` drops or releases.
+        reader: the tracker for which the present write reads; 0 for none.
+        writer: `KeyChanged.writer` for the present write.
+    """
+
+    def __init__(self, journal: Journal) -> None:
+        self.has_listener = False
+        self.interest = KeyInterest()
+        self.held: list[Event] = []
+        self.reader = 0
+        self.writer = 0
+        self._journal = journal
+        self._ready: list[Event] = []
+
+    def __len__(self) -> int:
+        return len(self._ready)
+
+    def add(self, event: Event) -> None:
+        if self.has_listener:
+            is_held = self._journal.is_open and isinstance(event, StateChange)
+            (self.held if is_held else self._ready).append(event)
+
+    def add_unless_repeated(self, event: Event) -> None:
+        """Adds an event that is no `StateChange`, unless it equals the last one."""
+        if not self._ready or self._ready[-1] != event:
+            self.add(event)
+
+    def add_message(self, message: Published) -> None:
+        """Adds a message. One that is held back is counted, whether the node listens or not."""
+        if self._journal.is_open:
+            self._journal.message_bytes += message.size
+        self.add(message)
+
+    def key_changed(self, key: bytes) -> None:
+        """Reports a change if the node wants it. Consecutive changes of a key are one event."""
+        if self.interest.is_active and key in self.interest:
+            events = self.held if self._journal.is_open else self._ready
+            last = events[-1] if events else None
+            if not (
+                isinstance(last, KeyChanged) and last.key == key and last.writer == self.writer
+            ):
+                events.append(KeyChanged(key, self.writer))
+
+    def track_keys(self, keys: list[bytes], reader: int) -> None:
+        self.interest.add_provisionally(keys)
+        self._ready.append(KeysTracked(keys, reader))
+
+    def all_keys_changed(self) -> None:
+        self.add(AllKeysChanged())
+
+    def release_held(self) -> None:
+        """Passes the held events to the node in parts, and lets it handle each."""
+        while self.held:
+            self._ready += self.held[:RELEASED_AT_ONCE]
+            del self.held[:RELEASED_AT_ONCE]
+            if self.held:
+                end_slice()
+
+    def take(self) -> Sequence[Event]:
+        """Returns each event once. It may be called while an entry is paused."""
+        if not self._ready:
+            return ()
+        self.interest.remove_provisional()
+        events, self._ready = self._ready, []
+        return events

@@ -1,0 +1,248 @@
+"""Finds a Unix time in a log whose times may have been wrong, have jumped, or been corrected.
+
+An *offset* is Unix time minus cluster time. With correct clocks it never decreases, because cluster
+time can pause but cannot run fast. So if the cluster's offset at some entry exceeds the offset of
+any later clock reading, the cluster's Unix time was ahead at that entry.
+"""
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from quorate.archive.clock_offset import ClockOffsets
+from quorate.archive.errors import NoSuchPointInTimeError
+from quorate.archive.names import format_date
+from quorate.node.findings.date import TOLERANCE_MS, describe_difference
+from quorate.protocol.levels import Since
+from quorate.raft.entry import Entry, EntryKind
+from quorate.replica.calendar import Calendar
+from quorate.replica.records import SectionHead
+from quorate.replica.replicated_state import calendar_after, decode_level
+from quorate.restore.replay import LogPoint
+
+START = SectionHead(last_applied=0, last_applied_term=0, time_ms=0)
+"""Stands for the state before the first entry."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Point:
+    """An entry, with the offset of the archiving node's clock if that is known."""
+
+    index: int
+    time_ms: int
+    calendar: Calendar
+    clock_offset_ms: int | None = None
+
+    @property
+    def date_ms(self) -> int:
+        return self.time_ms + self.calendar.offset_ms
+
+    @property
+    def position(self) -> LogPoint:
+        return LogPoint(self.index, self.date_ms)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class _Reading:
+    """The offsets of the cluster's Unix time and of a clock, at one index."""
+
+    index: int
+    offset_ms: int
+    clock_offset_ms: int
+    clock: str
+
+
+class _Crossing(NamedTuple):
+    """Two points between which the target time lies; without `after`, at or after the log's end."""
+
+    before: _Point
+    after: _Point | None
+    is_jump: bool = False
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether no entry between the two can be missing."""
+        return self.after is not None and self.after.index == self.before.index + 1
+
+    def __str__(self) -> str:
+        return f"{'at' if self.is_whole else 'after'} {self.before.position}"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The last entry before the target, and remarks that begin with `warning:` or `note:`.
+
+    `index` is None if the log has no such entry, or has level 1 there. A replay up to the target
+    time then produces either the right state or the right error.
+    """
+
+    index: int | None
+    remarks: tuple[str, ...] = ()
+
+
+def _archiver(point: _Point) -> str:
+    return f"the clock of the archiving node at index {point.index}"
+
+
+class DateSearch:
+    """Searches the parts of a log that hold the target time, all corrections, and the log's end.
+
+    Args:
+        date_ms: the target, in milliseconds since 1970.
+
+    Attributes:
+        index: the index of the last entry that was added.
+    """
+
+    def __init__(self, date_ms: int) -> None:
+        self.index = 0
+        self._date_ms = date_ms
+        self._level = 1
+        self._last: _Point | None = None
+        self._crossings: list[_Crossing] = []
+        self._corrections: list[_Reading] = []
+        self._last_clocked: _Point | None = None
+
+    def begin_with(self, head: SectionHead) -> None:
+        """Skips to a snapshot; the log before it is of no interest."""
+        self._last = None
+        self.add_snapshot(head)
+
+    def add_snapshot(self, head: SectionHead) -> None:
+        """Advances to a snapshot, across a gap if entries are missing."""
+        if self._last is None or head.last_applied > self.index:
+            self._level = head.level
+            self._add(_Point(head.last_applied, head.time_ms, head.calendar))
+
+    def add_entry(self, entry: Entry, clock_offsets: ClockOffsets) -> None:
+        """Advances to the entry after `index`."""
+        calendar = Calendar() if self._last is None else self._last.calendar
+        calendar = calendar_after(calendar, entry, self._level)
+        if entry.kind is EntryKind.LEVEL:
+            self._level = decode_level(entry.data).level
+        self._add(_Point(entry.index, entry.time_ms, calendar, clock_offsets.get(entry.term)))
+
+    def _add(self, after: _Point) -> None:
+        self.index = after.index
+        if self._level < Since.DATES:
+            return
+        before, self._last = self._last, after
+        if after.clock_offset_ms is not None:
+            self._last_clocked = after
+        if before is None:
+            return
+        offset_ms = before.calendar.offset_ms
+        if after.calendar.corrected_index != before.calendar.corrected_index:
+            clock = f"the clocks until its correction at index {after.calendar.corrected_index}"
+            self._corrections.append(
+                _Reading(after.index, offset_ms, after.calendar.offset_ms, clock)
+            )
+        reached_ms = after.time_ms + offset_ms
+        if before.date_ms <= self._date_ms < max(reached_ms, after.date_ms):
+            is_jump = self._date_ms >= reached_ms and after.date_ms - reached_ms > TOLERANCE_MS
+            self._crossings.append(_Crossing(before, after, is_jump))
+
+    def conclude(self, source: str, *, clock_ms: int | None) -> Found:
+        """Returns the position of the target time.
+
+        Args:
+            source: the name of the log in errors.
+            clock_ms: this machine's wall clock; None to ignore it.
+
+        Raises:
+            NoSuchPointInTimeError: the time does not identify exactly one state.
+        """
+        last, crossings = self._last, list(self._crossings)
+        if last is None:
+            return Found(None)
+        if last.date_ms <= self._date_ms <= max(clock_ms or 0, last.date_ms):
+            crossings.append(_Crossing(last, None))
+        # A jump to a wrong time skips over times that the cluster really reached later.
+        real = [each for each in crossings if not (each.is_jump and self._error(each, clock_ms))]
+        wanted = format_date(self._date_ms)
+        if len(real) > 1:
+            raise NoSuchPointInTimeError(
+                f"{source} has {wanted} {'twice' if len(real) == 2 else 'several times'}, because "
+                f"the cluster's date was set back: {' and '.join(map(str, real))}. Give an index "
+                "as --at"
+            )
+        if not crossings:
+            return Found(None)
+        crossing = (real or crossings)[-1]
+        # One node's clock is not enough evidence to refuse.
+        if not real and (last.calendar.corrected_index or self._is_in_future(clock_ms)):
+            raise NoSuchPointInTimeError(
+                f"{source} does not have {wanted}; {_describe_jump(crossing)}, and "
+                f"{self._error(crossing, clock_ms)}. For the state before the jump, give --at "
+                f"{crossing.before.index}"
+            )
+        if crossing.is_whole:
+            return Found(crossing.before.index, self._remarks(crossing, clock_ms))
+        if len(crossings) == 1 and not last.calendar.corrected_index:
+            return Found(None)
+        if crossing.after is None and last.date_ms == self._date_ms:
+            return Found(last.index)
+        reason = f"it ends with {last.position}: leave out --at to take that"
+        if crossing.after is not None:
+            nearest = f"{crossing.before.position} and {crossing.after.position}"
+            reason = f"the nearest moments are {nearest}: give the index of one as --at"
+        raise NoSuchPointInTimeError(f"{source} does not have {wanted}; {reason}")
+
+    def _is_in_future(self, clock_ms: int | None) -> bool:
+        """Whether the log ends later than this machine's clock shows."""
+        last = self._last
+        return last is not None and clock_ms is not None and last.date_ms > clock_ms + TOLERANCE_MS
+
+    def _remarks(self, crossing: _Crossing, clock_ms: int | None) -> tuple[str, ...]:
+        if error := self._error(crossing, clock_ms):
+            return (f"warning: this may not be the state at that time, because {error}",)
+        if crossing.is_jump:
+            jump = _describe_jump(crossing)
+            return (f"note: {jump}, as it does after an outage; this is the state before that",)
+        return ()
+
+    def _error(self, crossing: _Crossing, clock_ms: int | None) -> str:
+        """Describes how the cluster's time was wrong at a crossing; empty without evidence."""
+        before, after, is_jump = crossing
+        assert after is not None
+        offset_ms = (after if is_jump else before).calendar.offset_ms
+        for each in self._readings(after, clock_ms):
+            ahead_ms = offset_ms - each.clock_offset_ms
+            # A time that is found to be behind later on may have fallen behind in a later outage.
+            is_behind = ahead_ms < -TOLERANCE_MS and each.offset_ms == offset_ms
+            if ahead_ms > TOLERANCE_MS or is_behind:
+                return self._describe_error(ahead_ms, each.clock)
+        if is_jump and after.calendar.corrected_index == after.index:
+            ahead_ms = before.calendar.offset_ms - after.calendar.offset_ms
+            return self._describe_error(ahead_ms, "the clocks until that correction")
+        if before.clock_offset_ms is not None:
+            ahead_ms = before.calendar.offset_ms - before.clock_offset_ms
+            if abs(ahead_ms) > TOLERANCE_MS:
+                return self._describe_error(ahead_ms, _archiver(before))
+        return ""
+
+    def _readings(self, first: _Point, clock_ms: int | None) -> list[_Reading]:
+        """Returns the readings of clocks from a point on, the nearest first."""
+        readings = [each for each in self._corrections if each.index >= first.index]
+        readings += [
+            _Reading(point.index, point.calendar.offset_ms, point.clock_offset_ms, _archiver(point))
+            for point in (first, self._last_clocked)
+            if point is not None
+            and point.clock_offset_ms is not None
+            and point.index >= first.index
+        ]
+        last = self._last
+        if last is not None and clock_ms is not None and self._is_in_future(clock_ms):
+            offsets_ms = (last.calendar.offset_ms, clock_ms - last.time_ms)
+            readings.append(_Reading(last.index + 1, *offsets_ms, "this machine's clock"))
+        return sorted(readings)
+
+    def _describe_error(self, ahead_ms: int, clock: str) -> str:
+        return (
+            f"the cluster's date was {describe_difference(ahead_ms)} {clock}. If that was so at "
+            f"the moment, you need about --at {format_date(self._date_ms + ahead_ms)}"
+        )
+
+
+def _describe_jump(crossing: _Crossing) -> str:
+    assert crossing.after is not None
+    return f"the date jumped from {crossing.before.position} to {crossing.after.position}"

@@ -1,0 +1,56 @@
+"""Planted bugs of blocking commands, messages and tracking."""
+
+from quorate.kv.data.events.records import Published
+from quorate.node.blocking.attempts import Attempts
+from quorate.node.blocking.queues import WaitQueues
+from quorate.node.messages.broker import Broker
+from quorate.node.messages.own_rows import OwnRows
+from quorate.node.tracking.trackers import Trackers
+
+
+def element_lost_with_closed_connection(patches):
+    patches.setattr(Attempts, "discard", lambda *_: None)
+
+
+def waiter_misses_a_push(patches):
+    patches.setattr(WaitQueues, "take_event", lambda *_: None)
+
+
+def subscription_outlasts_a_snapshot(patches):
+    """The node keeps its subscribers, although it has skipped the entries with some messages."""
+    counted = OwnRows.counted
+
+    def ignore_other_writes(self, event, now):
+        if event.token:
+            counted(self, event, now)
+
+    patches.setattr(Broker, "machine_replaced", lambda *_: None)
+    patches.setattr(OwnRows, "counted", ignore_other_writes)
+
+
+def message_delivered_again_after_a_replay(patches):
+    """The messages of the log that a node replays wait for its first subscriber."""
+    build, take_event, changed = Broker.__init__, Broker.take_event, Broker._changed
+
+    def note_end_of_log(self, replica, *parts, **named):
+        build(self, replica, *parts, **named)
+        self.replays_to, self.replayed = replica.raft.last_index, []
+
+    def keep_replayed(self, event, now):
+        if isinstance(event, Published) and self._replica.state.last_applied <= self.replays_to:
+            self.replayed.append(event)
+        else:
+            take_event(self, event, now)
+
+    def deliver_replayed(self, *change):
+        changed(self, *change)
+        while self.replayed:
+            take_event(self, self.replayed.pop(0), 0)
+
+    patches.setattr(Broker, "__init__", note_end_of_log)
+    patches.setattr(Broker, "take_event", keep_replayed)
+    patches.setattr(Broker, "_changed", deliver_replayed)
+
+
+def reads_are_not_tracked(patches):
+    patches.setattr(Trackers, "_add_keys", lambda *_: None)
