@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from quorate.server.process.stop import fatal_error
+from quorate.server.life.stop import fatal_error
 
 
 @pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])

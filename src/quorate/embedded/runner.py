@@ -13,8 +13,8 @@ from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.replica.failures import ApplyError
 from quorate.server.config import ServerConfig
 from quorate.server.life.cycle import LifeCycle
-from quorate.server.process.setup import running_tasks
 from quorate.server.running_node import RunningNode
+from quorate.server.tasks import running_tasks
 
 _log = logging.getLogger("quorate")
 

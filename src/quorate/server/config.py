@@ -6,13 +6,13 @@ from quorate.client.connection.access import Access
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
+from quorate.runtime.memory import UNKNOWN_MEMORY, Memory
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.archiving.settings import ArchiveSettings
 from quorate.server.errors import StartError, WrongDirectoryError
 from quorate.server.file_checks.next_start import NextStart
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.unix_socket import UnixSocketSettings
-from quorate.server.process.memory import UNKNOWN_MEMORY, Memory
 from quorate.storage.identity import Identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
 

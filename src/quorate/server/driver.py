@@ -25,11 +25,11 @@ from quorate.replica.ready import ReplicaReady
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.batcher import Batcher
 from quorate.server.disk.backup_worker import BackupWorker
+from quorate.server.leadership_log import LeadershipLog
 from quorate.server.ports.clients import Clients
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.relay_client import RelayClient
 from quorate.server.postponer import Postponer
-from quorate.server.process.leadership_log import LeadershipLog
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 

@@ -11,14 +11,14 @@ import uvloop
 from quorate.kv.lua.self_check import check_lua
 from quorate.node.service import TABLE
 from quorate.server.config import ServerConfig
+from quorate.server.environment import ServerEnvironment
 from quorate.server.life.cycle import LifeCycle
-from quorate.server.process.environment import ServerEnvironment
-from quorate.server.process.setup import (
-    fit_open_files,
-    handle_signals,
+from quorate.server.process.memory_tuning import (
     limited_garbage_collection,
     reuse_memory_of_large_values,
 )
+from quorate.server.process.open_files import fit_open_files
+from quorate.server.process.signals import handle_signals
 from quorate.server.running_node import RunningNode
 from quorate.server.web.port import serving_http
 from quorate.server.web.site import Site

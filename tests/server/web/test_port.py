@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from quorate.runtime.net.local_ports import free_ports
-from quorate.server.process.setup import http_connection_limit
+from quorate.server.ports.limits import http_connection_limit
 from quorate.server.web.http_connection import MAX_BODY_BYTES, MAX_HEAD_BYTES, MAX_HEADERS
 from quorate.server.web.messages import Download, HttpResponse, text_response
 from quorate.server.web.port import serving_http

@@ -28,7 +28,7 @@ from quorate.server.archiving.settings import (
     standby_s,
 )
 from quorate.server.archiving.snapshot_copier import SnapshotCopier
-from quorate.server.process.setup import report_failure
+from quorate.server.tasks import report_failure
 from quorate.storage.store import Store
 
 log = logging.getLogger("quorate")

@@ -11,7 +11,7 @@ from quorate.archive.memory import ArchiveMemory, load_memory, save_memory
 from quorate.codec.errors import DecodeError
 from quorate.node.findings.archive import BEGUN_ANEW, GAP, STOPPED
 from quorate.runtime.background import in_background
-from quorate.server.process.setup import report_failure
+from quorate.server.tasks import report_failure
 from quorate.storage.disk import Disk
 from quorate.storage.errors import StorageError
 

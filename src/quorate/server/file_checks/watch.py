@@ -16,7 +16,7 @@ from quorate.server.file_checks.next_start import NextStart
 from quorate.server.file_checks.peer_trust import why_distrusted
 from quorate.server.file_checks.repeated_check import RepeatedCheck
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.process.setup import running_tasks
+from quorate.server.tasks import running_tasks
 from quorate.storage.store import Store
 
 CHECK_S = 1.0

@@ -10,11 +10,11 @@ from quorate.server.ports.client_protocol import PLAIN_TEXT_REFUSAL, ClientProto
 from quorate.server.ports.clients import Clients
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes
+from quorate.server.ports.limits import handshake_limit
 from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.spool import SpoolSpace
 from quorate.server.ports.unix_socket import UnixListener
-from quorate.server.process.setup import handshake_limit
 
 
 @contextlib.contextmanager

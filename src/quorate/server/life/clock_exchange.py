@@ -9,7 +9,7 @@ from quorate.node.node import Node
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.ports.peer_links import PeerLinks
 from quorate.server.ports.peer_protocol import PeerProtocol
-from quorate.server.process.setup import running_tasks
+from quorate.server.tasks import running_tasks
 from quorate.wire.clock_message import ClockAnswer, ClockMessage, ClockQuestion
 
 READ_PERIOD_S = 0.5

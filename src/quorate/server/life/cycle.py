@@ -29,14 +29,19 @@ from quorate.protocol.status import NodeInfo
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.free_space import FreeSpace
+from quorate.runtime.memory import peak_resident_bytes, resident_bytes
+from quorate.runtime.usage import find_platform, processor_times
 from quorate.server.config import ServerConfig
+from quorate.server.environment import REAL_ENVIRONMENT, ServerEnvironment
 from quorate.server.errors import ClusterExistsError, HealingOrderedError, StartError
 from quorate.server.life import healing, rejoining
 from quorate.server.life.client_port import accepting_clients, listening_locally
 from quorate.server.life.clock_exchange import reading_clocks
+from quorate.server.life.finding_log import logging_findings
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
 from quorate.server.life.host import NodeHost
 from quorate.server.life.start_log import log_address_advice, log_start, log_warnings
+from quorate.server.life.stop import StopRequest
 from quorate.server.life.upkeep import Upkeep
 from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.member_inquiry import inquire_when_needed
@@ -44,13 +49,8 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.peer_links import LONGEST_BACKOFF_S
 from quorate.server.ports.spool import SpoolSpace
 from quorate.server.ports.unix_socket import UnixListener
-from quorate.server.process.environment import REAL_ENVIRONMENT, ServerEnvironment
-from quorate.server.process.finding_log import logging_findings
-from quorate.server.process.memory import peak_resident_bytes, resident_bytes
-from quorate.server.process.setup import running_tasks
-from quorate.server.process.stop import StopRequest
-from quorate.server.process.usage import find_platform, processor_times
 from quorate.server.running_node import RunningNode, initialize_store, open_store
+from quorate.server.tasks import running_tasks
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store

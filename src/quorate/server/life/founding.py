@@ -33,8 +33,8 @@ from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
 from quorate.server.config import ServerConfig
+from quorate.server.environment import ServerEnvironment
 from quorate.server.errors import ClusterExistsError, StartError
-from quorate.server.process.environment import ServerEnvironment
 from quorate.server.running_node import RunningNode
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity

@@ -16,7 +16,7 @@ from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.protocol.comparison_status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.config import ServerConfig
-from quorate.server.process.environment import ServerEnvironment
+from quorate.server.environment import ServerEnvironment
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.quarantine import FILE_NAME as MARK_NAME

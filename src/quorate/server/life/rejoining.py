@@ -27,9 +27,9 @@ from quorate.admin.new_member import START_ADVICE, check_new_node
 from quorate.client.connection.access import Access
 from quorate.raft.configuration import Member
 from quorate.server.config import ServerConfig
+from quorate.server.environment import ServerEnvironment
 from quorate.server.errors import StartError
 from quorate.server.life.founding import has_data
-from quorate.server.process.environment import ServerEnvironment
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log

@@ -22,7 +22,7 @@ from quorate.runtime.net.tcp import acknowledge_now
 from quorate.runtime.tls.failures import describe_failure
 from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
 from quorate.server.ports.connection_log import ConnectionLog
-from quorate.server.process.setup import report_failure
+from quorate.server.tasks import report_failure
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 TLS_TIMEOUT_S = 10.0

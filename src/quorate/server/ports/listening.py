@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from quorate.protocol.addresses import Address, parse_address
 from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
 from quorate.runtime.net.tcp import keep_alive
-from quorate.server.process.setup import report_failure
+from quorate.server.tasks import report_failure
 
 BACKLOG = 1024
 """Connections that may wait to be accepted, if the system allows as many."""

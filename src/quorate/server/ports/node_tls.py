@@ -15,7 +15,7 @@ from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls.session import is_from_node
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
-from quorate.server.process.setup import report_failure
+from quorate.server.tasks import report_failure
 from quorate.wire.peer_certificate import Certificate, why_unproven
 
 if TYPE_CHECKING:

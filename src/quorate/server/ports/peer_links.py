@@ -40,9 +40,10 @@ from quorate.runtime.net.resolver import find
 from quorate.runtime.tls.session import TlsSession
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes
+from quorate.server.ports.limits import handshake_limit
 from quorate.server.ports.node_tls import NodeTls
 from quorate.server.ports.peer_protocol import HANDSHAKE_TIMEOUT_S, PeerProtocol
-from quorate.server.process.setup import handshake_limit, report_failure
+from quorate.server.tasks import report_failure
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
 from quorate.wire.clock_message import ClockMessage

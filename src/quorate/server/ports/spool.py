@@ -15,8 +15,8 @@ from typing import IO
 
 from quorate.node.limits import NodeLimits
 from quorate.runtime.files.free_space import free_bytes
+from quorate.runtime.memory import resident_bytes
 from quorate.server.disk.disk_thread import DiskThread
-from quorate.server.process.memory import resident_bytes
 from quorate.storage.errors import StorageError
 
 BLOCK_BYTES = 256 * 1024

@@ -1,1 +1,1 @@
-"""The process of a server: signals, memory, output and log."""
+"""What changes a whole process: signals, limits, memory and output. Not for embedded nodes."""

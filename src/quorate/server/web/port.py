@@ -16,9 +16,9 @@ from quorate.node.auth.failed_logins import origin_of
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes
+from quorate.server.ports.limits import http_connection_limit
 from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.process.setup import http_connection_limit
 from quorate.server.web.http_connection import CLIENT_TIMEOUT_S, HttpConnection, RequestHandler
 from quorate.server.web.stream import HttpStream
 

@@ -7,10 +7,10 @@ from importlib.resources import files
 
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import parse_address
+from quorate.server.life.stop import StopRequest
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.process.setup import running_tasks
-from quorate.server.process.stop import StopRequest
 from quorate.server.running_node import RunningNode
+from quorate.server.tasks import running_tasks
 from quorate.server.web import backup, coordination, key_changes, keys, operations, views
 from quorate.server.web.admission import (
     check_host,

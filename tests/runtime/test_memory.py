@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from quorate.server.process.memory import cgroup_limit
+from quorate.runtime.memory import cgroup_limit
 
 V2 = "30 25 0:26 {top} /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate"
 V1 = (
@@ -52,7 +52,7 @@ def test_a_system_without_cgroups(tmp_path):
 def test_a_limit_of_the_process_is_not_divided_among_nodes(kind, found):
     program = (
         f"import resource; resource.setrlimit(resource.RLIMIT_{kind}, (200 << 20, 200 << 20))\n"
-        "from quorate.server.process.memory import find_memory\n"
+        "from quorate.runtime.memory import find_memory\n"
         "size, source = find_memory(nodes_on_machine=2, nodes_in_cgroup=2)\n"
         "print(size >> 20, source)"
     )

@@ -12,7 +12,7 @@ from quorate.node.findings.disk import HANG_S
 from quorate.node.findings.tracker import FindingChange
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.node import Node
-from quorate.server.process.setup import running_tasks
+from quorate.server.tasks import running_tasks
 
 CHECK_PERIOD_S = 1.0
 

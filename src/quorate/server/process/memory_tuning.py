@@ -1,0 +1,82 @@
+"""Sets up the garbage collector and the C library's allocator for a server."""
+
+import asyncio
+import contextlib
+import ctypes
+import gc
+import threading
+from collections.abc import Iterator
+
+from quorate.runtime.memory import resident_bytes
+from quorate.server.tasks import running_tasks
+
+# Options of glibc's `mallopt`.
+_M_TRIM_THRESHOLD = -1  # how much free memory at the end of the heap is kept
+_M_MMAP_THRESHOLD = -3  # only larger blocks are returned to the kernel at once
+_M_ARENA_MAX = -8
+
+_THREAD_STACK_BYTES = 1024 * 1024
+_LEAST_BYTES_FOR_REUSE = 2 * 1024 * 1024 * 1024
+
+_AGED_AFTER_BYTES = 4 * 1024 * 1024
+_AGING_PERIOD_S = 0.2
+
+
+@contextlib.contextmanager
+def limited_garbage_collection() -> Iterator[None]:
+    """Makes the cyclic garbage collector run rarely, and skip all objects that exist now.
+
+    Commands create no reference cycles, so the collector would only cause pauses.
+    """
+    gc.unfreeze()  # frees the old data of a healed node: two copies may not fit into memory
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(50_000, 20, 10_000)
+    with running_tasks(_age_new_data()):
+        yield
+
+
+async def _age_new_data() -> None:
+    """Moves new objects to the oldest generation whenever memory has grown a little.
+
+    The collector's own thresholds count containers, not their contents. A few thousand containers
+    can hold millions of members, and scanning them all at once took 60 ms.
+    """
+    before = resident_bytes()
+    while True:
+        await asyncio.sleep(_AGING_PERIOD_S)
+        present = resident_bytes()
+        if present >= before + _AGED_AFTER_BYTES:
+            gc.collect(1)
+            before = present
+        before = min(before, present)
+
+
+def make_threads_small() -> None:
+    """Makes new threads reserve little memory, because `ulimit` counts unused reservations too.
+
+    By default each has a stack of 8 MiB, and 64 MiB of address space for its own heap.
+    """
+    threading.stack_size(_THREAD_STACK_BYTES)
+    _set_allocator(_M_ARENA_MAX, 1)
+
+
+def reuse_memory_of_large_values(memory_bytes: int) -> None:
+    """Makes the C library keep the memory of freed large values, unless memory is scarce.
+
+    Returned to the kernel, it would come back as thousands of new pages: that takes five times as
+    long as copying a value, and blocks the event loop. The price is that neither small objects nor
+    still larger ones can use the holes in the heap.
+
+    Args:
+        memory_bytes: what the process may use; 0 if that is not known.
+    """
+    is_scarce = 0 < memory_bytes < _LEAST_BYTES_FOR_REUSE
+    _set_allocator(_M_TRIM_THRESHOLD, memory_bytes // 64 if is_scarce else 256 * 1024 * 1024)
+    _set_allocator(_M_MMAP_THRESHOLD, memory_bytes // 512 if is_scarce else 1024 * 1024 * 1024)
+
+
+def _set_allocator(option: int, value: int) -> None:
+    change = getattr(ctypes.CDLL(None), "mallopt", None)
+    if change is not None:  # only glibc has it
+        change(option, value)
