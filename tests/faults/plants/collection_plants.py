@@ -2,7 +2,7 @@
 
 from itertools import count
 
-from quorate.kv.commands.lists.basic import basic as lists
+from quorate.kv.commands.lists import basic as lists
 from quorate.kv.data.database import Database
 from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.types.hash_value import Hash
