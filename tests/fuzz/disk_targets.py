@@ -27,7 +27,7 @@ from tests.storage.small_log import (
 from quorate.admin.errors import CommandFailure
 from quorate.cli.serve.config_file import load_config_file
 from quorate.codec import crc32c
-from quorate.codec.batch import OpenSession, Operation, Submission, encode_batch
+from quorate.codec.batch import BatchOperation, OpenSession, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.short_writes import Put
@@ -137,7 +137,7 @@ def written_snapshot() -> bytes:
     writes = tuple(
         msgspec.msgpack.encode(Put(b"key-%d" % number, b"value" * 20)) for number in range(3)
     )
-    operations: tuple[Operation, ...] = (OpenSession(), Submission(1, 0, 1, writes))
+    operations: tuple[BatchOperation, ...] = (OpenSession(), Submission(1, 0, 1, writes))
     for index, operation in enumerate(operations, start=1):
         batch = encode_batch((operation,))
         state.apply(Entry(index, 1, index * 10, EntryKind.DATA, batch))

@@ -14,7 +14,7 @@ from tests.fuzz.choices import Choices
 from tests.fuzz.wire_targets import pieces_of
 from tests.node.cluster import SECOND, Client, Cluster, Packet
 
-from quorate.codec.batch import OpenSession, Operation, Submission, encode_batch
+from quorate.codec.batch import BatchOperation, OpenSession, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
 from quorate.kv.formats.short_writes import Append, Delete, Put, PutMany
@@ -155,7 +155,7 @@ def forwarded(data: bytes) -> None:
 
 def some_batch(choices: Choices) -> bytes:
     """Unusual but encodable operations."""
-    operations: list[Operation] = []
+    operations: list[BatchOperation] = []
     for _ in range(choices.below(4)):
         if choices.below(2):
             operations.append(OpenSession(whole(choices), whole(choices)))

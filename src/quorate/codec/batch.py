@@ -70,10 +70,10 @@ class OpenSession(
     incarnation: int = 0
 
 
-Operation = Submission | OpenSession
+BatchOperation = Submission | OpenSession
 
 
-def operation_bytes(operation: Operation) -> int:
+def operation_bytes(operation: BatchOperation) -> int:
     """An upper estimate of the bytes that an operation takes in an entry."""
     commands = operation.commands if isinstance(operation, Submission) else ()
     return _OVERHEAD_BYTES + sum(map(len, commands)) + _OVERHEAD_PER_COMMAND * len(commands)
@@ -133,8 +133,8 @@ class SubmissionOutcomes(msgspec.Struct, frozen=True, array_like=True, tag=3):
 OperationResult = OpenedSession | RefusedSession | SubmissionOutcomes
 
 _encoder = msgspec.msgpack.Encoder()
-_batch_decoder: msgspec.msgpack.Decoder[tuple[Operation, ...]] = msgspec.msgpack.Decoder(
-    tuple[Operation, ...]
+_batch_decoder: msgspec.msgpack.Decoder[tuple[BatchOperation, ...]] = msgspec.msgpack.Decoder(
+    tuple[BatchOperation, ...]
 )
 _view_decoder: msgspec.msgpack.Decoder[tuple[_SubmissionView | OpenSession, ...]] = (
     msgspec.msgpack.Decoder(tuple[_SubmissionView | OpenSession, ...])
@@ -144,12 +144,12 @@ _results_decoder: msgspec.msgpack.Decoder[tuple[OperationResult, ...]] = msgspec
 )
 
 
-def encode_batch(operations: tuple[Operation, ...]) -> bytes:
+def encode_batch(operations: tuple[BatchOperation, ...]) -> bytes:
     """Encodes the operations of one entry."""
     return _encoder.encode(operations)
 
 
-def decode_batch(data: bytes) -> tuple[Operation, ...]:
+def decode_batch(data: bytes) -> tuple[BatchOperation, ...]:
     """Decodes the operations of one entry.
 
     Raises:

@@ -17,7 +17,7 @@ then: they are replicated and committed as usual, and applied afterwards.
 from collections.abc import Callable
 from typing import Final, Generic
 
-from quorate.codec.batch import Operation, operation_bytes
+from quorate.codec.batch import BatchOperation, operation_bytes
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import ChangeRefusal, Configuration, NodeId
 from quorate.raft.core import Raft
@@ -155,7 +155,7 @@ class Replica(Generic[QueryT, ResultT]):
 
     # ------------------------------------------------------------------ operations and reads
 
-    def submit(self, ticket: int, operation: Operation) -> None:
+    def submit(self, ticket: int, operation: BatchOperation) -> None:
         """Submits an operation once. One `Outcome` with this ticket follows.
 
         A large write that was already executed is answered from its session: another entry would

@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from quorate.codec.batch import Operation, OperationResult, Submission, decode_batch
+from quorate.codec.batch import BatchOperation, OperationResult, Submission, decode_batch
 from quorate.codec.errors import DecodeError
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind, decode_date
@@ -256,7 +256,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         """The total length of the replies to the last entry."""
         return self._sessions.entry_reply_bytes
 
-    def earlier_result(self, operation: Operation) -> OperationResult | None:
+    def earlier_result(self, operation: BatchOperation) -> OperationResult | None:
         """Returns the result of a client's writes if they were all executed by earlier entries."""
         if self.is_entry_open or not isinstance(operation, Submission):
             return None
@@ -386,7 +386,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._enter(head.last_applied)
 
     def _perform(
-        self, operation: Operation, index: int, reads: ReadsBeforeWrites[QueryT, ResultT] | None
+        self,
+        operation: BatchOperation,
+        index: int,
+        reads: ReadsBeforeWrites[QueryT, ResultT] | None,
     ) -> OperationResult:
         if isinstance(operation, Submission):
             before = None

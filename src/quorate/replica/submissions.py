@@ -7,8 +7,8 @@ gets the result of another entry.
 """
 
 from quorate.codec.batch import (
+    BatchOperation,
     OpenSession,
-    Operation,
     OperationResult,
     Submission,
     SubmissionOutcomes,
@@ -41,7 +41,7 @@ class _Batch:
 
     def __init__(self) -> None:
         self.tickets: list[int] = []
-        self.operations: list[Operation] = []
+        self.operations: list[BatchOperation] = []
         self.size = 0
         self.opens_session = False
 
@@ -77,7 +77,7 @@ class Submissions:
         self._next_forward = 1
         self._outcomes: list[Report] = []
 
-    def add(self, ticket: int, operation: Operation, size: int) -> None:
+    def add(self, ticket: int, operation: BatchOperation, size: int) -> None:
         """Queues an operation of `size` bytes until the next `propose`."""
         opens_session = type(operation) is OpenSession
         batch = self._batches[-1] if self._batches else None
@@ -244,7 +244,7 @@ def _results_of(batch: _Batch, data: bytes) -> tuple[OperationResult, ...] | Non
     return results if fit else None
 
 
-def _fits(result: OperationResult, operation: Operation) -> bool:
+def _fits(result: OperationResult, operation: BatchOperation) -> bool:
     match operation:
         case OpenSession():
             return not isinstance(result, SubmissionOutcomes)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.client.core.clerk.deadlines import Deadlines, deadline_after
+from quorate.client.core.clerk.deadlines import DeadlineHeap, deadline_after
 
 TICKETS = st.integers(min_value=1, max_value=300)
 
@@ -20,7 +20,7 @@ TICKETS = st.integers(min_value=1, max_value=300)
     )
 )
 def test_deadlines_agree_with_dictionary(steps):
-    deadlines = Deadlines()
+    deadlines = DeadlineHeap()
     twin = {}
     for step, ticket, time in steps:
         if step == "add" and ticket not in twin:
@@ -39,7 +39,7 @@ def test_deadlines_agree_with_dictionary(steps):
 
 def test_ended_calls_free_memory():
     """Otherwise the heap would hold every call made within the longest timeout."""
-    deadlines = Deadlines()
+    deadlines = DeadlineHeap()
     for ticket in range(10_000):
         deadlines.add(ticket, ticket + 1_000_000)
         deadlines.discard(ticket)

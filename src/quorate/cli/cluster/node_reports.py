@@ -90,7 +90,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     reachable: bool
 
 
-class ClusterReport(NamedTuple):
+class NodeReports(NamedTuple):
     """The nodes that were asked.
 
     Attributes:
@@ -108,7 +108,7 @@ class ClusterReport(NamedTuple):
 
 async def ask_nodes(
     servers: Sequence[str], access: Access, timeout_s: float, *, adds_members: bool
-) -> ClusterReport:
+) -> NodeReports:
     """Asks each node for its status. A node that does not answer is asked through the others.
 
     Args:
@@ -141,7 +141,7 @@ async def ask_nodes(
     forwarded = await ask_through([*found], sorted(unreachable), timeout_s=timeout_s, access=access)
     by_address = {status.client_address: status for status in forwarded} | found
     nodes = [_report(s, by_address.get(s), reachable=s in found) for s in answers]
-    return ClusterReport(nodes, members, found, errors)
+    return NodeReports(nodes, members, found, errors)
 
 
 def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:

@@ -11,7 +11,7 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.one_cluster import common_cluster
-from quorate.cli.cluster.node_reports import ClusterReport, NodeReport, ask_nodes
+from quorate.cli.cluster.node_reports import NodeReport, NodeReports, ask_nodes
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.default_servers import uses_default_servers
 from quorate.cli.common.formatting import (
@@ -82,7 +82,7 @@ def show_status(servers: Sequence[str], access: Access, timeout_s: float) -> Non
 
 def _ask(
     servers: Sequence[str], access: Access, timeout_s: float, *, adds_members: bool
-) -> ClusterReport:
+) -> NodeReports:
     seen = asyncio.run(ask_nodes(servers, access, timeout_s, adds_members=adds_members))
     if not uses_default_servers() or not seen.members:
         return seen
@@ -90,12 +90,12 @@ def _ask(
     return seen._replace(nodes=[r for r in seen.nodes if r.id or r.client_address in used])
 
 
-def _check_answered(seen: ClusterReport) -> None:
+def _check_answered(seen: NodeReports) -> None:
     if not any(report.reachable for report in seen.nodes):
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
 
-def _print_text(seen: ClusterReport) -> None:
+def _print_text(seen: NodeReports) -> None:
     ids = {member.client_address: member.id for member in seen.members}
     reports = [msgspec.structs.replace(r, id=r.id or ids.get(r.client_address)) for r in seen.nodes]
     reports.sort(key=lambda report: (report.id is None, report.id))

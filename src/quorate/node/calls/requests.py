@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from quorate.codec.batch import Operation
+from quorate.codec.batch import BatchOperation
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.query import Query
 from quorate.protocol.replies import Reply
@@ -98,7 +98,7 @@ class SessionOperation:
 
     def __init__(
         self,
-        operation: Operation,
+        operation: BatchOperation,
         returned: Query | None = None,
         *,
         has_two_encodings: bool = False,

@@ -14,7 +14,7 @@ others are sent again in a new one. If a snapshot has skipped that point, they s
 from collections import OrderedDict
 from collections.abc import Iterator
 
-from quorate.codec.batch import Operation
+from quorate.codec.batch import BatchOperation
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
@@ -119,7 +119,7 @@ class LocalCommands:
             return now
         return self.session.deadline() if self._in_session else None
 
-    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, Operation]]:
+    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, BatchOperation]]:
         """Yields what to submit now. Call `session.submitted` with the ticket of each."""
         if self._may_fill_session(now):
             self._fill_session(now)

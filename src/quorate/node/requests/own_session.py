@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.codec.batch import (
+    BatchOperation,
     OpenedSession,
     OpenSession,
-    Operation,
     Refusal,
     Submission,
     SubmissionOutcomes,
@@ -126,7 +126,7 @@ class OwnSession:
 
     # ------------------------------------------------------------------ submitting
 
-    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, Operation]]:
+    def take_submissions(self, now: int) -> Iterator[tuple[SubmittedWrites, BatchOperation]]:
         """Yields what to submit now. Call `submitted` with the ticket of each."""
         if now < self._retry_at:
             return

@@ -14,7 +14,7 @@ slow link. The new operation waits for that submission instead of adding another
 import msgspec
 
 from quorate.codec.batch import (
-    Operation,
+    BatchOperation,
     OperationResult,
     Outcome,
     Refusal,
@@ -161,7 +161,7 @@ class SessionOperations:
             self._settled.append(pending.slot)
 
 
-def _write_of(operation: Operation) -> tuple[int, int] | None:
+def _write_of(operation: BatchOperation) -> tuple[int, int] | None:
     """Returns session and number of a write; None for the opening of a session."""
     return (operation.session, operation.first_seq) if isinstance(operation, Submission) else None
 

@@ -46,8 +46,8 @@ class WaitReporter:
                 self._report(text)
 
 
-class Backoff:
-    """The pauses between the attempts of one request: exponential, with jitter."""
+class RequestRetries:
+    """Decides whether one request is repeated, and sleeps with exponential backoff until then."""
 
     def __init__(self, reporter: WaitReporter) -> None:
         self._failures = 0

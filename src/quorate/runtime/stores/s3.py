@@ -15,7 +15,7 @@ from botocore.exceptions import ClientError
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.stores.content import pieces_of
 from quorate.runtime.stores.names import is_folder, is_name
-from quorate.runtime.stores.retries import Backoff, Patience, WaitReporter
+from quorate.runtime.stores.retries import Patience, RequestRetries, WaitReporter
 from quorate.runtime.stores.s3_client import Client, LazyClient, content_md5
 from quorate.runtime.stores.s3_errors import (
     FAILURES,
@@ -198,7 +198,7 @@ class S3Store:
         least_timeout_s: float = 0.0,
     ) -> ResultT:
         """Makes a request, and repeats it while the server is busy or absent."""
-        backoff, patience = Backoff(self._waits), self._patience
+        retries, patience = RequestRetries(self._waits), self._patience
         while True:
             try:
                 result = attempt(self._client.get())
@@ -206,7 +206,7 @@ class S3Store:
                 self._has_answered |= isinstance(error, ClientError)
                 failure = self._archive_error(action, name, error)
                 timeout_s = patience.timeout_s if self._has_answered else patience.first_contact_s
-                if not is_temporary(error) or not backoff.pause(
+                if not is_temporary(error) or not retries.pause(
                     str(failure),
                     timeout_s=max(timeout_s, least_timeout_s),
                     max_attempts=self._client.max_attempts,

@@ -15,10 +15,10 @@ from quorate.archive.archive import Archive
 from quorate.node.node import Node
 from quorate.protocol.status import ArchiveStatus
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
-from quorate.server.archiving.attempts import Attempts
 from quorate.server.archiving.log_copier import LogCopier
 from quorate.server.archiving.loss_watch import LossWatch
 from quorate.server.archiving.memory_keeper import MemoryKeeper
+from quorate.server.archiving.repeated_work import RepeatedWork
 from quorate.server.archiving.settings import (
     DEFAULT_PERIOD_S,
     FINAL_WRITE_TIMEOUT_S,
@@ -60,7 +60,7 @@ class Archiver:
             archive, node, self._data_id, self._losses, hold_bytes=settings.hold_bytes
         )
         self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
-        self._rounds = Attempts("log")
+        self._rounds = RepeatedWork("log")
         self._period_s = settings.period_s
         self._standby_s = standby_s(node.raft.me)
         self._idle_listing_s = settings.idle_listing_s
@@ -88,15 +88,15 @@ class Archiver:
     def status(self) -> ArchiveStatus:
         """Describes the archive as this node knows it."""
         memory = self._keeper.memory
-        attempts = (self._rounds, self._snapshots.copies, self._snapshots.removals)
-        failed = next((each for each in attempts if each.error), self._rounds)
+        kinds = (self._rounds, self._snapshots.copies, self._snapshots.removals)
+        failed = next((each for each in kinds if each.error), self._rounds)
         return ArchiveStatus(
             location=self._log.archive.location,
             restorable_index=self._log.view.restorable_index,
             lag_ms=round((_now_s() - self._complete_at_s) * 1000) if self._is_behind else 0,
             is_writer=self._log.is_writer,
             trouble=failed.error,
-            failed_work=failed.work,
+            failed_work=failed.name,
             lost_index=0 if memory.loss is None else memory.loss.last_index,
             gaps=memory.gaps,
             period_ms=round(self._period_s * 1000),

@@ -10,8 +10,8 @@ from quorate.archive.names import ArchivedSnapshot, format_date
 from quorate.archive.retention import remove_old
 from quorate.node.node import Node
 from quorate.runtime.background import in_background
-from quorate.server.archiving.attempts import Attempts
 from quorate.server.archiving.log_copier import LogCopier
+from quorate.server.archiving.repeated_work import RepeatedWork
 from quorate.server.archiving.settings import STANDBY_S
 from quorate.storage.disk import File
 from quorate.storage.snapshots import Snapshots
@@ -46,8 +46,8 @@ class SnapshotCopier:
         self._replica = node.replica
         self._snapshots = snapshots
         self._keep_ms = keep_ms
-        self.copies = Attempts("snapshot")
-        self.removals = Attempts("removal")
+        self.copies = RepeatedWork("snapshot")
+        self.removals = RepeatedWork("removal")
         self._broken_since_s: float | None = None
 
     async def begin_if_due(self, now_s: float) -> None:

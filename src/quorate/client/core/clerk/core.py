@@ -21,7 +21,7 @@ from typing import Any
 
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.clerk.connections import ServerConnections, Unanswered
-from quorate.client.core.clerk.deadlines import Deadlines
+from quorate.client.core.clerk.deadlines import DeadlineHeap
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.ready import CallOutcome, ClerkReady
 from quorate.client.core.clerk.replies import UnexpectedReplyError, integer
@@ -92,7 +92,7 @@ class ClerkCore:
         self._writes = Writes(settings.window, write_backoff)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
-        self._deadlines = Deadlines()
+        self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
         self._generation = 0  # the pin's generation to which the calls and the session belong

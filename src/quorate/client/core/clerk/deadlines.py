@@ -27,7 +27,7 @@ def seconds_until(deadline: int | None, now: int) -> float | None:
     return None if deadline is None else max(0, deadline - now) / 1_000_000
 
 
-class Deadlines:
+class DeadlineHeap:
     """The deadlines of the calls in progress.
 
     The entry of a call that ends early stays in the heap. The heap is rebuilt when most entries

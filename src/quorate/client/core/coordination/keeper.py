@@ -23,7 +23,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.client.core.clerk.deadlines import Deadlines
+from quorate.client.core.clerk.deadlines import DeadlineHeap
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.coordination.contender import Contender, ContenderState
 from quorate.client.core.coordination.scripts import (
@@ -135,7 +135,7 @@ class LeaseKeeper:
         self._client_id = client_id
         self._last_serial = 0
         self._contenders: dict[int, Contender] = {}  # those with more to do, by serial
-        self._timers = Deadlines()
+        self._timers = DeadlineHeap()
         self._ready = KeeperReady()
         self._has_subscription = False  # in effect, or asked for
         self._is_script_cached = True  # until the cluster says otherwise

@@ -9,18 +9,18 @@ from quorate.storage.errors import StorageError
 log = logging.getLogger("quorate")
 
 
-class Attempts:
-    """The attempts at one kind of work.
+class RepeatedWork:
+    """One kind of work, and how its last attempt has ended.
 
     Args:
-        work: the name of the work, for `ArchiveStatus.failed_work`.
+        name: the name of the work, for `ArchiveStatus.failed_work`.
 
     Attributes:
         error: why the last attempt has failed; empty if it has not.
     """
 
-    def __init__(self, work: str) -> None:
-        self.work = work
+    def __init__(self, name: str) -> None:
+        self.name = name
         self.error = ""
 
     async def run(self, work: Awaitable[None]) -> bool:
