@@ -14,7 +14,7 @@ from tests.kv.lua.host import SANDBOX, EchoHost, run
 from tests.kv.lua.hostile import ENDLESS, SOURCES, UNCOUNTED, run_hostile
 from tests.kv.lua.slow_calls import SLOW_CALLS
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS
 from quorate.slices import Slicer
 
@@ -54,7 +54,7 @@ def measure(script: str, max_steps: int) -> str:
     def attempt() -> None:
         try:
             run_hostile(script, max_steps=max_steps)
-        except CommandError as error:
+        except RefusedError as error:
             ends.append(error.text[:30])
 
     Slicer(watch).run(attempt)

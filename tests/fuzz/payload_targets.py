@@ -7,7 +7,7 @@ from tests.kv.server import Server
 from tests.transfer.rdb_bytes import VALUES, checked
 
 from quorate.kv.commands.dumps import plain
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import OK
 
 _VERSION = b"\x0e\x00"
@@ -21,7 +21,7 @@ PARTS = tuple(
 
 def payload(data: bytes) -> None:
     """The checksum is made right, so that the content is reached."""
-    with contextlib.suppress(CommandError):
+    with contextlib.suppress(RefusedError):
         _apply(logged("k", 0, checked(data + _VERSION)))
 
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_reply import encode_reply
 
@@ -91,7 +91,7 @@ class Comparison:
         try:
             command.syntax.parse(words)
             reply = (self.server.write if command.is_write else self.server.read)(*words)
-        except CommandError as error:
+        except RefusedError as error:
             reply = ErrorReply(error.code, error.text)
         theirs = self._redis.execute_with(read_typed, *words)
         return self._comparable(words[0], self._typed(reply)), self._comparable(words[0], theirs)
@@ -127,6 +127,6 @@ class Comparison:
 def _can_be_queued(words):
     try:
         COMMANDS[words[0]].syntax.check_length(words)
-    except CommandError:
+    except RefusedError:
         return False
     return True

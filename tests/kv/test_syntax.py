@@ -2,7 +2,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.syntax import Syntax, as_keyword, parse_integer
 
 SET = Syntax("SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]")
@@ -45,7 +45,7 @@ def test_options_in_any_order():
     ],
 )
 def test_wrong_options(options, text):
-    with pytest.raises(CommandError) as error:
+    with pytest.raises(RefusedError) as error:
         SET.parse([b"SET", b"k", b"v", *options.encode().split()])
     assert error.value.text == text
 
@@ -61,7 +61,7 @@ def test_wrong_options(options, text):
     ],
 )
 def test_wrong_number_of_arguments(text, words):
-    with pytest.raises(CommandError, match="wrong number of arguments for"):
+    with pytest.raises(RefusedError, match="wrong number of arguments for"):
         Syntax(text).parse(words.encode().split())
 
 
@@ -79,7 +79,7 @@ def test_integer_has_64_bits_and_one_spelling(text):
     ):
         assert parse_integer(text.encode()) == int(text)
     else:
-        with pytest.raises(CommandError, match="not an integer"):
+        with pytest.raises(RefusedError, match="not an integer"):
             parse_integer(text.encode())
 
 

@@ -7,7 +7,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats.blocking_writes import PutBack
 from quorate.kv.formats.entries import MALFORMED_REPLY, OK_REPLY
 from quorate.kv.formats.reply_encoding import encode_reply
@@ -37,7 +37,7 @@ def sources_of(call: list[bytes]) -> tuple[Probe, ...]:
     try:
         command.syntax.check_length(call)
         demand = command.waits_for(call)
-    except CommandError:
+    except RefusedError:
         return ()
     return () if demand is None else demand.sources
 
@@ -46,7 +46,7 @@ def put_back(context: Context, write: PutBack) -> bytes:
     """Executes the write in `context.database`, and returns its encoded reply.
 
     Raises:
-        CommandError: the key has another type by now.
+        RefusedError: the key has another type by now.
     """
     scored = len(write.elements) if write.side is Side.BY_SCORE else 0
     if len(write.scores) != scored or any(map(math.isnan, write.scores)):

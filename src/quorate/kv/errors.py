@@ -1,7 +1,7 @@
 """Errors of commands and of their encodings."""
 
 
-class CommandError(Exception):
+class RefusedError(Exception):
     """A command is refused, or has failed and changed nothing.
 
     Attributes:
@@ -15,14 +15,14 @@ class CommandError(Exception):
         self.text = text
 
 
-class TooMuchWorkError(CommandError):
+class TooMuchWorkError(RefusedError):
     """A command would take more steps than are left; see `Context.spend`."""
 
 
 _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
 
 
-class NoRoomError(CommandError):
+class NoRoomError(RefusedError):
     """The data would outgrow the margin above `maxmemory`. It undoes a script or transaction."""
 
     def __init__(self, text: str = _OUT_OF_MEMORY, *, code: str = "OOM") -> None:
@@ -38,9 +38,9 @@ class TooManyMessagesError(NoRoomError):
         )
 
 
-def out_of_memory() -> CommandError:
+def out_of_memory() -> RefusedError:
     """Returns the error for a write that may add data beyond `maxmemory`."""
-    return CommandError(_OUT_OF_MEMORY, code="OOM")
+    return RefusedError(_OUT_OF_MEMORY, code="OOM")
 
 
 class MalformedError(ValueError):

@@ -12,7 +12,7 @@ from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.keyspace import (
     Keyspace,
 )
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import (
     LONG_WRITE_BYTES,
     LoggedTransaction,
@@ -71,7 +71,7 @@ class ReadExecutor:
                 query.command.track_keys(context, query.arguments, query.reader)
             context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
             reply = query.command.execute(context, query.arguments)
-        except CommandError as error:
+        except RefusedError as error:
             return ErrorReply(error.code, error.text)
         if user is not None:
             self._note_read(query.command, query.arguments, reply, query)
@@ -93,7 +93,7 @@ class ReadExecutor:
         time to live.
 
         Raises:
-            CommandError: the user lacks a permission, or the reply exceeds the limit of the query.
+            RefusedError: the user lacks a permission, or the reply exceeds the limit of the query.
         """
         context, keyspace, encoded = self._context, self._keyspace, query.transaction
         decode = decode_write if len(encoded) <= LONG_WRITE_BYTES else decode_long_write
@@ -112,10 +112,10 @@ class ReadExecutor:
             context.position += _NEXT_POSITION
             try:
                 reply = execution.execute(context, arguments, query.reader)
-            except CommandError as error:
+            except RefusedError as error:
                 return transactions.aborted(error)
             if is_limited_by_query and is_too_long(reply):
-                raise CommandError(f"{REPLY_TOO_LONG} ({query.max_reply_bytes} bytes)")
+                raise RefusedError(f"{REPLY_TOO_LONG} ({query.max_reply_bytes} bytes)")
             if type(reply) is not ErrorReply:
                 self._note_read(transactions.TRANSACTED[arguments[0]], arguments, reply, query)
             replies.append(reply)

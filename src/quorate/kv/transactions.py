@@ -13,7 +13,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
-from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
+from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
@@ -94,7 +94,7 @@ class Execution:
         """Executes the next command, and returns its reply or its error. See `Query.reader`.
 
         Raises:
-            CommandError: the transaction has to be undone.
+            RefusedError: the transaction has to be undone.
         """
         command = TRANSACTED[arguments[0]]
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments))
@@ -103,12 +103,12 @@ class Execution:
         context.max_reply_bytes = max(0, self._max_reply_bytes - self._reply_bytes)
         try:
             reply = self._run(context, command, arguments)
-        except CommandError as error:
+        except RefusedError as error:
             if isinstance(error, (TooMuchWorkError, NoRoomError)) or context.keyspace.must_undo:
                 raise
             reply = self._count_failure(context, error)
         if self._reply_bytes > 2 * self._max_reply_bytes:
-            raise CommandError(
+            raise RefusedError(
                 f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
             )
         if command.writes(arguments):
@@ -126,7 +126,7 @@ class Execution:
         self._reply_bytes += size
         return reply
 
-    def _count_failure(self, context: Context, error: CommandError) -> ErrorReply:
+    def _count_failure(self, context: Context, error: RefusedError) -> ErrorReply:
         reply = ErrorReply(error.code, error.text)
         size = reply_bytes(reply, counts_all=True)
         context.spend(_FAILURE_STEPS + size // COPIED_PER_STEP)
@@ -136,7 +136,7 @@ class Execution:
         return self._last_error
 
 
-def aborted(reason: CommandError) -> ErrorReply:
+def aborted(reason: RefusedError) -> ErrorReply:
     """Returns the reply to a transaction that was undone."""
     text = reason.text if reason.code == "ERR" else f"{reason.code} {reason.text}"
     return ErrorReply("EXECABORT", UNDONE + text)

@@ -18,7 +18,7 @@ from quorate.kv.data.keyspace import (
     DATABASES,
     Keyspace,
 )
-from quorate.kv.errors import CommandError, out_of_memory
+from quorate.kv.errors import RefusedError, out_of_memory
 from quorate.kv.eviction.evictor import Evictor
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.blocking_writes import Attempt, PutBack
@@ -107,7 +107,7 @@ class WriteExecutor:
         context.steps = 0
         try:
             reply = self._dispatch(write, size)
-        except CommandError as error:
+        except RefusedError as error:
             reply = encode_reply(ErrorReply(error.code, error.text))
         if context.level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
@@ -265,7 +265,7 @@ class WriteExecutor:
                 execution.execute(self._begin(database), arguments, keyspace.events.reader)
                 for database, arguments in calls
             ]
-        except CommandError as error:
+        except RefusedError as error:
             reply = transactions.aborted(error)
         if type(reply) is ErrorReply:
             keyspace.undo()

@@ -10,7 +10,7 @@ and are then checked against the users that the node knows.
 """
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
 from quorate.node.auth.logins import Logins
 from quorate.node.auth.permissions import check_call
@@ -78,7 +78,7 @@ class Authorizer:
         """Returns whether a request may proceed. If not, its connection waits.
 
         Raises:
-            CommandError: it is refused.
+            RefusedError: it is refused.
         """
         state = connection.state
         if (
@@ -99,7 +99,7 @@ class Authorizer:
             return self._admits_login(connection, credentials(arguments), now)
         try:
             return self._admits(connection, command, arguments, now)
-        except CommandError as error:
+        except RefusedError as error:
             raise state.transactions.refuse(command, error) from None
 
     def admits_at_once(
@@ -223,17 +223,17 @@ class Authorizer:
         self._wait_list.begin(connection, wait)
         return True
 
-    def _timed_out(self, *, is_write: bool) -> CommandError:
+    def _timed_out(self, *, is_write: bool) -> RefusedError:
         reply = self.refusal or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
         code, _, text = reply[1:-2].decode().partition(" ")
-        return CommandError(text, code=code)
+        return RefusedError(text, code=code)
 
     # ------------------------------------------------------------------ permissions
 
     def check(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> None:
-        """Raises `CommandError` if the known users forbid a call."""
+        """Raises `RefusedError` if the known users forbid a call."""
         denial = self._denial(connection, command, arguments)
         if denial is not None:
             raise self._record_denial(denial, connection, now)
@@ -250,7 +250,7 @@ class Authorizer:
 
     def _denial(
         self, connection: Connection, command: Definition, arguments: Arguments
-    ) -> CommandError | None:
+    ) -> RefusedError | None:
         try:
             user = self._user(connection)
             users = self._known.users
@@ -274,12 +274,12 @@ class Authorizer:
                 self._denial(connection, part, call) is not None
                 for part, call in parts(arguments, self._parser)
             )
-        except CommandError:
+        except RefusedError:
             return True
 
     def _record_denial(
-        self, denial: CommandError, connection: Connection, now: int
-    ) -> CommandError:
+        self, denial: RefusedError, connection: Connection, now: int
+    ) -> RefusedError:
         """Adds a denial to `ACL LOG`, and returns it."""
         if isinstance(denial, DeniedError):
             subject = denial.command.encode() if denial.key is None else denial.key

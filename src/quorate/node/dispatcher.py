@@ -6,7 +6,7 @@ This module knows no command by its name: see `node.commands` and `node.traits`.
 
 from functools import partial
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.authorizer import Authorizer
@@ -137,7 +137,7 @@ class Dispatcher:
                 self._add_job(connection, arguments, now)
                 connection.unread.appendleft(arguments)
                 continue
-            except CommandError as error:
+            except RefusedError as error:
                 connection.refuse(encode_error(error.code, error.text), self._name_of(arguments))
                 self._authorizer.count_refusal(connection, now)
             else:
@@ -206,7 +206,7 @@ class Dispatcher:
             if not request.advance(begins_slice=begins_slice):
                 self._waits.begin(connection, Wait(WaitReason.TURN, now))
                 return
-        except CommandError:
+        except RefusedError:
             self._end_job(connection)
             raise
         self._end_job(connection)
@@ -371,7 +371,7 @@ class Dispatcher:
             connection.command = command
             connection.command_name = command.name_of(arguments)
             check_queued(self._parser, command, arguments, state, size)
-        except CommandError:
+        except RefusedError:
             state.transactions.abort()
             raise
         if not self._authorizer.admits(connection, command, arguments, now):
@@ -382,7 +382,7 @@ class Dispatcher:
                 logged = self._parser.decode_payload(arguments, state)
                 size = pending_bytes(logged)
                 check_queued(self._parser, command, arguments, state, size)
-            except CommandError:
+            except RefusedError:
                 state.transactions.abort()
                 raise
         if self._monitors.count:

@@ -10,7 +10,7 @@ from tests.support.slice_timers import run_in_slices
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.settings import ClusterSettings
-from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError
+from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError
 from quorate.kv.table.context import Context
 from quorate.protocol.replies import ErrorReply, Shaped
 
@@ -189,7 +189,7 @@ def test_repeated_members_count_as_memory_of_the_reply():
     run(call, [b"SADD", b"s", b""])
     call.max_reply_bytes = 10_000
     assert len(run(call, [b"SRANDMEMBER", b"s", b"-500"])) == 500
-    with pytest.raises(CommandError, match="reply exceeds"):
+    with pytest.raises(RefusedError, match="reply exceeds"):
         run(call, [b"SRANDMEMBER", b"s", b"-5000"])
 
 
@@ -216,7 +216,7 @@ def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
         run(call, [b"SADD", key, *[key + b":%d" % number for number in range(32)]])
     call.max_reply_bytes = MIB
     call.keyspace.configure(ClusterSettings(max_memory=call.keyspace.size))
-    with pytest.raises(CommandError, match=r"reply exceeds|maxmemory"):
+    with pytest.raises(RefusedError, match=r"reply exceeds|maxmemory"):
         run(call, [*line.encode().split(), *keys])
 
 

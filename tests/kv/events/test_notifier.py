@@ -7,7 +7,7 @@ from tests.kv.server import Server
 from quorate.kv.data.events.notifier import parse_classes
 from quorate.kv.data.events.records import MessagesDropped
 from quorate.kv.data.keyspace import MAX_FREED
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import OK
 
 
@@ -126,5 +126,5 @@ def test_patterns_that_take_too_long_drop_events_and_not_the_command():
 
 @pytest.mark.parametrize(("text", "reason"), [(b"KEm", "'m' is not supported"), (b"k", "Invalid")])
 def test_misses_and_unknown_classes_are_refused(text, reason):
-    with pytest.raises(CommandError, match=reason):
+    with pytest.raises(RefusedError, match=reason):
         parse_classes(text)

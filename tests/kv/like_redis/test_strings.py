@@ -10,7 +10,7 @@ from tests.kv.redis_server import VERSION, needs_redis
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply, SimpleString
 
 pytestmark = needs_redis()
@@ -122,7 +122,7 @@ def run(server, words):
     try:
         command.syntax.check_length(encoded)
         command.syntax.parse(encoded)
-    except CommandError as error:
+    except RefusedError as error:
         return str(error)
     server.now_ms = time.time_ns() // 1_000_000
     reply = (server.write if command.is_write else server.read)(*encoded)

@@ -7,7 +7,7 @@ import pytest
 from tests.kv.lua.host import SANDBOX, EchoHost, run
 from tests.kv.redis_server import needs_redis, running_redis
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import ErrorReply, Shape, Shaped, SimpleString
 
@@ -36,7 +36,7 @@ def redis():
 
 def plain(reply):
     match reply:
-        case ErrorReply() | CommandError() | hiredis.ReplyError():
+        case ErrorReply() | RefusedError() | hiredis.ReplyError():
             return str(reply).strip().replace("-nan", "nan")
         case SimpleString(text):
             return text.encode()
@@ -54,7 +54,7 @@ def compare(redis, scripts):
     for script in scripts:
         try:
             ours = plain(run(script, host=EchoHost(**REPLIES)))
-        except CommandError as error:
+        except RefusedError as error:
             ours = plain(error)
         theirs = plain(redis.execute(b"EVAL", script.encode(), b"0"))
         if ours != theirs:
@@ -155,7 +155,7 @@ def test_function_with_any_arguments(redis, name):
 )
 def test_wrong_registration(redis, arguments):
     source = f"#!lua name=a\nlocal function f() end redis.register_function({arguments})".encode()
-    with pytest.raises(CommandError) as ours:
+    with pytest.raises(RefusedError) as ours:
         SANDBOX.inspect(source, EchoHost())
     assert plain(ours.value) == plain(redis.execute(b"FUNCTION", b"LOAD", source))
 

@@ -8,7 +8,7 @@ import pytest
 from tests.kv.lua.host import SANDBOX, EchoHost, Level6Host, run, run_at_level_6
 from tests.kv.lua.hostile import ENDLESS, MIB, SIMILAR, SOURCES, run_hostile
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_7, LimitError, Registered
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import ErrorReply
@@ -24,13 +24,13 @@ def test_endless_script_meets_a_limit(name):
 
 @pytest.mark.parametrize("name", ["additions", "functions", "branches", "lookups", "parentheses"])
 def test_hard_source_is_refused_at_level_6(name):
-    with pytest.raises(CommandError, match="Error compiling script"):
+    with pytest.raises(RefusedError, match="Error compiling script"):
         run_at_level_6(SOURCES[name])
 
 
 @pytest.mark.parametrize("name", ["functions", "branches", "lookups", "parentheses"])
 def test_hard_source_is_refused(name):
-    with pytest.raises(CommandError, match="Error compiling script"):
+    with pytest.raises(RefusedError, match="Error compiling script"):
         run(SOURCES[name])
 
 

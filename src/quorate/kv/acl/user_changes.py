@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from quorate.kv.acl.selectors import CheckName, RuleError, Selector
 from quorate.kv.acl.users import DEFAULT_NAME, FIRST_USERS, User, Users, hash_password
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import categories_of
 from quorate.protocol.replies import OK, Reply
 
@@ -61,7 +61,7 @@ def prepare_rules(arguments: list[bytes]) -> list[bytes]:
         sum(map(len, arguments)) > MAX_USER_BYTES
         or sum(max(1, len(each.split())) for each in arguments) > MAX_RULES
     ):
-        raise CommandError(f"ACL SETUSER takes up to {MAX_RULES} rules and {MAX_USER_BYTES} bytes")
+        raise RefusedError(f"ACL SETUSER takes up to {MAX_RULES} rules and {MAX_USER_BYTES} bytes")
     hashed = {b">": b"#", b"<": b"!"}
     return [
         hashed[rule[:1]] + hash_password(rule[1:]) if rule[:1] in hashed else rule
@@ -74,7 +74,7 @@ def _for_all_databases(rule: bytes) -> bytes:
     is_selector = rule.startswith(b"(")
     words = rule[1:-1].split() if is_selector else [rule]
     if any(word.lower().startswith((b"db=", b"resetdbs")) for word in words):
-        raise CommandError(
+        raise RefusedError(
             f"Error in ACL SETUSER modifier '{_shown_rule(rule)}': Syntax error. Quorate has no "
             "permissions for single databases: use key patterns instead"
         )
@@ -90,7 +90,7 @@ def _join_selectors(arguments: Iterator[bytes]) -> Iterator[bytes]:
         while rule.startswith(b"(") and not rule.endswith(b")"):
             following = next(arguments, None)
             if following is None:
-                raise CommandError(
+                raise RefusedError(
                     f"Unmatched parenthesis in acl selector starting at '{_shown_rule(first)}'."
                 )
             rule += b" " + following
@@ -122,7 +122,7 @@ def apply_change(
             applied, because nodes of different releases know different commands.
 
     Raises:
-        CommandError: the change is wrong, or its user may not make it.
+        RefusedError: the change is wrong, or its user may not make it.
     """
     match change:
         case SetUser(user, name, rules):
@@ -131,7 +131,7 @@ def apply_change(
         case DeleteUsers(user, names):
             users.find(user).require("acl|deluser", _ADMIN, b"", [])
             if DEFAULT_NAME in names:
-                raise CommandError("The 'default' user cannot be removed")
+                raise RefusedError("The 'default' user cannot be removed")
             deleted = set(names)
             others = tuple(each for each in users.others if each.name not in deleted)
             return replace(users, others=others), len(users.others) - len(others)
@@ -146,22 +146,22 @@ def _set_user(
     users: Users, name: bytes, rules: Iterable[bytes], check_name: CheckName | None
 ) -> Users:
     if _has_blank(name):
-        raise CommandError("Usernames can't contain spaces or null characters")
+        raise RefusedError("Usernames can't contain spaces or null characters")
     user = users.by_name.get(name)
     if user is None:
         if len(users.by_name) >= MAX_USERS:
-            raise CommandError(f"a cluster has at most {MAX_USERS} users: delete one first")
+            raise RefusedError(f"a cluster has at most {MAX_USERS} users: delete one first")
         users = replace(users, last_id=users.last_id + 1)
         user = User(str(users.last_id), name)
     for rule in rules:
         try:
             user = _with_rule(user, rule, check_name)
         except RuleError as error:
-            raise CommandError(
+            raise RefusedError(
                 f"Error in ACL SETUSER modifier '{_shown_rule(rule)}': {error}"
             ) from None
     if _size(user) > MAX_USER_BYTES:
-        raise CommandError(
+        raise RefusedError(
             f"the user would exceed {MAX_USER_BYTES} bytes: begin its rules with `reset`"
         )
     if name == DEFAULT_NAME:

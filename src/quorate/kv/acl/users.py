@@ -16,7 +16,7 @@ import msgspec
 
 from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events.records import StateChange
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import ANY, CHANNEL_NAME, UsedKeys
 from quorate.kv.table.definition import Definition
 from quorate.slices import pause_point
@@ -35,14 +35,14 @@ def hash_password(password: bytes) -> bytes:
     return hashlib.sha256(password).hexdigest().encode()
 
 
-class NoLoginError(CommandError):
+class NoLoginError(RefusedError):
     """The client has to log in first."""
 
     def __init__(self) -> None:
         super().__init__("Authentication required.", code="NOAUTH")
 
 
-class DeniedError(CommandError):
+class DeniedError(RefusedError):
     """A user lacks a permission.
 
     Attributes:

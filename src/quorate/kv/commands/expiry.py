@@ -4,7 +4,7 @@ from quorate.kv.commands.strings.basic import DEADLINE_STEPS, UNPACK_STEPS
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import Kept, Packed
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import Options
@@ -137,7 +137,7 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     if options:
         _check_options(options)
     if not (fits_64_bits(time_ms) and fits_64_bits(time_ms + (start_ms or 0))):
-        raise CommandError(f"invalid expire time in '{command}' command")
+        raise RefusedError(f"invalid expire time in '{command}' command")
     deadline_ms = (
         context.keyspace.clock.time_of(time_ms) if start_ms is None else start_ms + time_ms
     )
@@ -155,9 +155,9 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
 
 def _check_options(options: Options) -> None:
     if "NX" in options and len(options) > 1:
-        raise CommandError("NX and XX, GT or LT options at the same time are not compatible")
+        raise RefusedError("NX and XX, GT or LT options at the same time are not compatible")
     if "GT" in options and "LT" in options:
-        raise CommandError("GT and LT options at the same time are not compatible")
+        raise RefusedError("GT and LT options at the same time are not compatible")
 
 
 def _is_allowed(options: Options, old_ms: int | None, deadline_ms: int) -> bool:

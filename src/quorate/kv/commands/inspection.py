@@ -14,7 +14,7 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels.memory_usage import sampled_memory
 from quorate.kv.table.access import ANY
 from quorate.kv.table.context import Context
@@ -85,7 +85,7 @@ def _encoding(value: Value) -> bytes:
 )
 def object_(context: Context, *arguments: bytes) -> Reply:
     if len(arguments) > 2 and context.level < Since.CORRECTED_REPLIES:
-        raise CommandError("wrong number of arguments for 'object' command")
+        raise RefusedError("wrong number of arguments for 'object' command")
     return _OBJECT.execute(context, arguments)
 
 
@@ -109,7 +109,7 @@ def refcount(context: Context, key: bytes) -> Reply:
 def idletime(context: Context, key: bytes) -> Reply:
     if context.database.get(key) is None:
         return None
-    raise CommandError("Quorate does not count when or how often a key is used")
+    raise RefusedError("Quorate does not count when or how often a key is used")
 
 
 @_OBJECT.define("FREQ <key>", "Return how often a key was used of late.", is_listed=False)

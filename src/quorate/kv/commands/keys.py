@@ -30,7 +30,7 @@ from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import String, Value, copy_of, type_of
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.context import Context
@@ -118,7 +118,7 @@ def touch(context: Context, *keys: bytes) -> Reply:
 )
 def rename(context: Context, key: bytes, newkey: bytes) -> Reply:
     if context.database.get(key) is None:
-        raise CommandError("no such key")
+        raise RefusedError("no such key")
     if key != newkey:
         _rename(context, key, newkey)
     return OK
@@ -133,7 +133,7 @@ def rename(context: Context, key: bytes, newkey: bytes) -> Reply:
 )
 def renamenx(context: Context, key: bytes, newkey: bytes) -> Reply:
     if context.database.get(key) is None:
-        raise CommandError("no such key")
+        raise RefusedError("no such key")
     if context.database.get(newkey) is not None:
         return 0
     _rename(context, key, newkey)
@@ -157,7 +157,7 @@ def _report_replacement(context: Context, database: Database, key: bytes) -> Non
 
 def _other_database(context: Context, number: int) -> Database:
     if not 0 <= number < DATABASES:
-        raise CommandError("DB index is out of range")
+        raise RefusedError("DB index is out of range")
     return context.keyspace.databases[number]
 
 
@@ -175,7 +175,7 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
     number = options.get("DB")
     other = _other_database(context, number) if isinstance(number, int) else database
     if other is database and source == destination:
-        raise CommandError("source and destination objects are the same")
+        raise RefusedError("source and destination objects are the same")
     value = database.get(source)
     if value is None or ("REPLACE" not in options and other.get(destination) is not None):
         return 0
@@ -203,7 +203,7 @@ def copy(context: Context, source: bytes, destination: bytes) -> Reply:
 def move(context: Context, key: bytes, db: int) -> Reply:
     other = _other_database(context, db)
     if other is context.database:
-        raise CommandError("source and destination objects are the same")
+        raise RefusedError("source and destination objects are the same")
     value = context.database.get(key)
     if value is None or other.get(key) is not None:
         return 0
@@ -269,7 +269,7 @@ def _index_to_watch(context: Context) -> int:
     level, but further writes of level 1 may be applied before that entry.
     """
     if context.level < Since.LOGGED_COMMANDS:
-        raise CommandError("the read came before the feature level was raised", code="UNAVAILABLE")
+        raise RefusedError("the read came before the feature level was raised", code="UNAVAILABLE")
     return context.keyspace.clock.index
 
 
@@ -442,10 +442,10 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
     for which, argument in (("first", first), ("second", second)):
         try:
             numbers.append(parse_integer(argument))
-        except CommandError:
-            raise CommandError(f"invalid {which} DB index") from None
+        except RefusedError:
+            raise RefusedError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
-        raise CommandError("DB index is out of range")
+        raise RefusedError("DB index is out of range")
     context.spend(_RENAME_STEPS + _steps_for_feeds(context))
     one, other = (context.keyspace.databases[number] for number in numbers)
     changes_nothing = one is other or not (one.size or other.size)

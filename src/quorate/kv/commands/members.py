@@ -10,7 +10,7 @@ from typing import Final
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed, ValueT
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import parse_signed_count, syntax_error
@@ -118,7 +118,7 @@ def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int
     if len(arguments) > 2 or arguments[1].upper() != option:
         raise syntax_error()
     if abs(count) > MAX_INTEGER // 2:
-        raise CommandError("value is out of range")
+        raise RefusedError("value is out of range")
     return count, True
 
 

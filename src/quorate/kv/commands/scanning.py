@@ -12,7 +12,7 @@ from quorate.kv.data.database import MAX_SCANNED_BYTES
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.keyed import Keyed, ValueT
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import syntax_error
@@ -37,7 +37,7 @@ ReadPage = Callable[[int, int], tuple[int, list[bytes]]]
 def parse_cursor(cursor: bytes) -> int:
     """Returns an unsigned integer of 64 bits."""
     if len(cursor) > _LONGEST_CURSOR or not cursor.isdigit() or int(cursor) >= 2**64:
-        raise CommandError("invalid cursor")
+        raise RefusedError("invalid cursor")
     return int(cursor)
 
 
@@ -128,7 +128,7 @@ def _parse_options(arguments: tuple[bytes, ...], *, is_hash: bool) -> tuple[int,
         option = name.upper()
         if option == b"NOVALUES":
             if not is_hash:
-                raise CommandError("NOVALUES option can only be used in HSCAN")
+                raise RefusedError("NOVALUES option can only be used in HSCAN")
             has_values = False
             continue
         argument = next(rest, None)

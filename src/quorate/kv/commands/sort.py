@@ -19,7 +19,7 @@ from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.parts import release, sorted_in_parts
 from quorate.kv.table.context import Context
@@ -277,7 +277,7 @@ def _number(text: bytes) -> float:
     text = text.partition(b"\0")[0]
     number = parse_double(text.lstrip()) if text else 0.0
     if number is None:
-        raise CommandError("One or more scores can't be converted into double")
+        raise RefusedError("One or more scores can't be converted into double")
     return number
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
@@ -65,7 +65,7 @@ def keys_to_sort(arguments: list[bytes]) -> UsedKeys:
     keys = [(arguments[1], READ)]
     try:
         options = SortOptions(arguments[2:], may_store=arguments[0].upper() == b"SORT")
-    except CommandError:
+    except RefusedError:
         return keys
     if options.destination is not None:
         keys.append((options.destination, WRITE))

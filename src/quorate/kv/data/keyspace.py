@@ -20,7 +20,7 @@ from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.values import LastChanges
-from quorate.kv.errors import CommandError, NoRoomError, TooManyMessagesError
+from quorate.kv.errors import NoRoomError, RefusedError, TooManyMessagesError
 from quorate.kv.work import STEPS_PER_MS
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
@@ -213,10 +213,10 @@ class Keyspace:
         if size and size > self.max_reply_bytes:
             raise TooManyMessagesError(self.max_reply_bytes)
 
-    def too_long(self) -> CommandError:
+    def too_long(self) -> RefusedError:
         """Returns the error for a value that is longer than the limit."""
         limit = self.max_value_bytes
-        return CommandError(f"string exceeds maximum allowed size ({limit} bytes)")
+        return RefusedError(f"string exceeds maximum allowed size ({limit} bytes)")
 
     def swap(self, one: int, other: int) -> None:
         """Swaps two databases. The streams of the feeds stay in database 0."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from quorate.kv.data.types.scripts import Function, Library, SavedScript, ScriptFigures
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.levels import Since
@@ -144,7 +144,7 @@ class ScriptStore:
         """Replaces all libraries. Of two with one name, the later one counts.
 
         Raises:
-            CommandError: two functions have one name, or a limit is exceeded. Nothing has changed.
+            RefusedError: two functions have one name, or a limit is exceeded. Nothing has changed.
         """
         by_name = {library.name: library for library in libraries}
         functions: dict[bytes, tuple[Library, Function]] = {}
@@ -152,11 +152,11 @@ class ScriptStore:
             for function in library.functions:
                 if function.name.lower() in functions:
                     name = function.name.decode(errors="replace")
-                    raise CommandError(f"Function {name} already exists")
+                    raise RefusedError(f"Function {name} already exists")
                 functions[function.name.lower()] = library, function
         size = sum(library.size for library in by_name.values())
         if len(functions) > MAX_FUNCTIONS or size > MAX_LIBRARIES_BYTES:
-            raise CommandError(
+            raise RefusedError(
                 f"all libraries together may have {MAX_FUNCTIONS} functions and "
                 f"{MAX_LIBRARIES_BYTES} bytes: remove some with FUNCTION DELETE"
             )

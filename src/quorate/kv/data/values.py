@@ -6,7 +6,7 @@ import msgspec
 
 from quorate.kv.data.hashed_dict import LAST_TAKEN
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
@@ -96,10 +96,10 @@ def encodable(value: String) -> bytes | memoryview:
     return memoryview(value) if isinstance(value, Growing) else value
 
 
-def wrong_type() -> CommandError:
+def wrong_type() -> RefusedError:
     """Returns the error of a command for another type of value."""
     text = "Operation against a key holding the wrong kind of value"
-    return CommandError(text, code="WRONGTYPE")
+    return RefusedError(text, code="WRONGTYPE")
 
 
 CHANGE_SHIFT: Final = 20

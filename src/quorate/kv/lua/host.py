@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple, Protocol
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import Reply
 
 MAX_SCRIPT_STEPS: Final = 160_000
@@ -69,7 +69,7 @@ LEVEL_7: Final = Rules(
 )
 
 
-class LimitError(CommandError):
+class LimitError(RefusedError):
     """A limit has ended a script, which cannot catch that. Its writes are to be undone."""
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final, NoReturn
 
 from lupa.lua51 import LuaRuntime
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua import compiler, elementary, strings
 from quorate.kv.lua.bridge import SPARE_BYTES, Bridge, check_memory, too_much_memory
 from quorate.kv.lua.codec_prices import CODEC_PRICES
@@ -157,7 +157,7 @@ class Runtime:
         steps, problem, body, longest_code = self._compile(text, is_library)
         if problem is not None:
             subject = "function" if is_library else "script (new function)"
-            raise CommandError(f"Error compiling {subject}: {as_line(problem)}")
+            raise RefusedError(f"Error compiling {subject}: {as_line(problem)}")
         steps += (len(source) - len(text)) // BYTES_PER_UNIT
         self._cached_steps += steps
         while self._cached_steps > _MAX_CACHED_STEPS and self._cache:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import Host, Registered, Rules
 from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.runtime import Runtime
@@ -12,7 +12,7 @@ from quorate.protocol.replies import ErrorReply, Reply
 class Sandbox:
     """Holds only caches: no result depends on what it has run before.
 
-    The methods raise `CommandError` for a source that does not compile, and `LimitError` at a
+    The methods raise `RefusedError` for a source that does not compile, and `LimitError` at a
     limit. An error of the running script is its reply. Exceptions of the host pass through.
 
     Args:
@@ -40,7 +40,7 @@ class Sandbox:
         host.steps += self.check(source, is_library=True)
         found: Any = self._runtime.run(b"inspect", source, None, [], [], host)
         if isinstance(found, ErrorReply):
-            raise CommandError(f"Error registering functions: {found}")
+            raise RefusedError(f"Error registering functions: {found}")
         return [
             Registered(name, description, tuple(flag.decode() for flag in flags))
             for name, description, flags in found

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import lupa.lua51
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
 from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
@@ -152,7 +152,7 @@ def _checksum(sandbox: Sandbox, probe: LuaProbe) -> str:
     host, source = _EchoHost(), f"{_EDGES}{probe.source} return out".encode()
     try:
         outcome = repr(sandbox.run_script(source, b"probe", [], [], host))
-    except CommandError as error:
+    except RefusedError as error:
         outcome = str(error)
     return hashlib.sha256(f"{outcome} {host.steps} {host.calls}".encode()).hexdigest()[:8]
 

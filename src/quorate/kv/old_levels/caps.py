@@ -5,7 +5,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
 from quorate.protocol.levels import Since
@@ -41,13 +41,13 @@ def check_matched_keys(context: Context, groups: list[list[bytes]]) -> None:
         raise _too_large_for_keys()
 
 
-def _too_large_for_keys() -> CommandError:
-    return CommandError("the database is too large for KEYS: use SCAN")
+def _too_large_for_keys() -> RefusedError:
+    return RefusedError("the database is too large for KEYS: use SCAN")
 
 
 def check_scan_pattern(context: Context, pattern: bytes) -> None:
     if context.level < Since.WORK_CEILING and len(pattern) > _MAX_PATTERN_BYTES:
-        raise CommandError(f"pattern exceeds maximum allowed size ({_MAX_PATTERN_BYTES} bytes)")
+        raise RefusedError(f"pattern exceeds maximum allowed size ({_MAX_PATTERN_BYTES} bytes)")
 
 
 def scan_count(context: Context, count: int, page_names: int) -> int:
@@ -57,7 +57,7 @@ def scan_count(context: Context, count: int, page_names: int) -> int:
 
 def check_copy(context: Context, members: int) -> None:
     if context.level < Since.WORK_CEILING and members > _MAX_COPIED_MEMBERS:
-        raise CommandError(
+        raise RefusedError(
             f"COPY takes values of up to {_MAX_COPIED_MEMBERS} members, this has more"
         )
 
@@ -65,7 +65,7 @@ def check_copy(context: Context, members: int) -> None:
 def check_bits(context: Context, size: int) -> None:
     """Refuses a command on bits that looks at too many bytes."""
     if context.level < Since.WORK_CEILING and size > MAX_BIT_BYTES:
-        raise CommandError(f"this looks at {size} bytes, and at most {MAX_BIT_BYTES} are allowed")
+        raise RefusedError(f"this looks at {size} bytes, and at most {MAX_BIT_BYTES} are allowed")
 
 
 def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[ItemT]:
@@ -74,7 +74,7 @@ def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[I
         return [*operations]
     first = [*islice(operations, _MAX_BITFIELD_OPERATIONS + 1)]
     if len(first) > _MAX_BITFIELD_OPERATIONS:
-        raise CommandError(f"BITFIELD takes up to {_MAX_BITFIELD_OPERATIONS} operations")
+        raise RefusedError(f"BITFIELD takes up to {_MAX_BITFIELD_OPERATIONS} operations")
     return first
 
 
@@ -82,7 +82,7 @@ def check_lcs(context: Context, one: int, other: int) -> None:
     """Refuses strings of these lengths if they are too long."""
     is_too_long = max(one, other) > _MAX_LCS_BYTES or one * other > _MAX_LCS_CELLS
     if context.level < Since.WORK_CEILING and is_too_long:
-        raise CommandError(
+        raise RefusedError(
             f"LCS takes strings of up to {_MAX_LCS_BYTES} bytes, and the product of both "
             f"lengths must not exceed {_MAX_LCS_CELLS}"
         )

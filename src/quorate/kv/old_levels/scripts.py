@@ -1,6 +1,6 @@
 """Scripts at level 6: each has a fixed budget of its own, and pays by `script_prices`."""
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import MAX_SCRIPT_STEPS, Host
 from quorate.kv.old_levels.script_prices import factor_of, steps_of, steps_of_growth
 from quorate.kv.table.context import Context
@@ -53,7 +53,7 @@ def check_steps_left(context: Context, steps: int) -> None:
 
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
-    """Raises `CommandError` if a text does not compile, which costs a whole budget."""
+    """Raises `RefusedError` if a text does not compile, which costs a whole budget."""
     steps = MAX_SCRIPT_STEPS
     try:
         steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
@@ -61,8 +61,8 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
         context.steps += steps
 
 
-def _no_steps_left() -> CommandError:
-    return CommandError(
+def _no_steps_left() -> RefusedError:
+    return RefusedError(
         "too many scripts for one command or transaction, and nothing of this one took effect: "
         "send fewer together"
     )

@@ -5,7 +5,7 @@ The price list in `_work` is closed: it names commands of those levels only.
 
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.values import String, Value
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels.caps import MAX_REPLY_BYTES
 from quorate.kv.old_levels.memory_usage import MAX_SAMPLES
 from quorate.kv.old_levels.prices import lcs_work
@@ -40,7 +40,7 @@ class TransactionBudget:
         context.max_reply_bytes = self._reply_bytes
         try:
             reply = self._run(context, command, arguments)
-        except CommandError as error:
+        except RefusedError as error:
             reply = ErrorReply(error.code, error.text)
         context.keyspace.free_excess()
         pause_point()
@@ -49,7 +49,7 @@ class TransactionBudget:
     def _run(self, context: Context, command: Command, arguments: list[bytes]) -> Reply:
         work = _work(context, command, arguments)
         if work > self._work:
-            raise CommandError(f"the transaction looks at more than {MAX_WORK} bytes")
+            raise RefusedError(f"the transaction looks at more than {MAX_WORK} bytes")
         self._work -= work
         key = command.returned_key(arguments, context.level)
         if key is not None:  # this write must not take effect if its reply is refused

@@ -9,7 +9,7 @@ import msgspec
 
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES
 from quorate.kv.data.types.scripts import Function, Library
-from quorate.kv.errors import CommandError, out_of_memory, printable
+from quorate.kv.errors import RefusedError, out_of_memory, printable
 from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
 from quorate.kv.scripting.scripts import (
@@ -51,9 +51,9 @@ def _fcall(
 ) -> Reply:
     found = context.keyspace.scripts.functions.get(name.lower())
     if found is None:
-        raise CommandError("Function not found")
+        raise RefusedError("Function not found")
     if not is_integer(numkeys):
-        raise CommandError("Bad number of keys provided")
+        raise RefusedError("Bad number of keys provided")
     library, function = found
     keys, arguments = split_keys(int(numkeys), rest)
     run = partial(
@@ -108,17 +108,17 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
     """Returns the library of a text, unless its name is taken."""
     name = library_name(source)
     if name in taken:
-        raise CommandError(f"Library '{printable(name)}' already exists")
+        raise RefusedError(f"Library '{printable(name)}' already exists")
     compile_source(context, source, is_library=True)
     host = ScriptHost(context, None, is_read_only=True)
     try:
         registered = context.keyspace.scripts.sandbox(context.level).inspect(source, host)
-    except CommandError as error:
+    except RefusedError as error:
         raise host.cause_of(error) from None
     finally:
         context.steps += host.used_steps
     if not registered:
-        raise CommandError("No functions registered")
+        raise RefusedError("No functions registered")
     functions = [Function(each.name, each.description, each.flags) for each in registered]
     return Library(name, source, tuple(functions))
 
@@ -136,7 +136,7 @@ def load(context: Context, *arguments: bytes) -> Reply:
     *options, source = arguments
     for option in options:
         if option.upper() != b"REPLACE":
-            raise CommandError(f"Unknown option given: {printable(option)}")
+            raise RefusedError(f"Unknown option given: {printable(option)}")
     store = context.keyspace.scripts
     library = _compile(context, source, () if options else store.libraries)
     store.set_libraries([*store.libraries.values(), library])
@@ -147,7 +147,7 @@ def load(context: Context, *arguments: bytes) -> Reply:
 def delete(context: Context, name: bytes) -> Reply:
     store = context.keyspace.scripts
     if name not in store.libraries:
-        raise CommandError("Library not found")
+        raise RefusedError("Library not found")
     store.set_libraries(each for each in store.libraries.values() if each.name != name)
     return OK
 
@@ -157,7 +157,7 @@ def flush(context: Context, mode: bytes = b"SYNC", *surplus: bytes) -> Reply:
     if surplus:
         raise _SurplusError
     if mode.upper() not in {b"ASYNC", b"SYNC"}:
-        raise CommandError("FUNCTION FLUSH only supports SYNC|ASYNC option")
+        raise RefusedError("FUNCTION FLUSH only supports SYNC|ASYNC option")
     context.keyspace.scripts.set_libraries(())
     return OK
 
@@ -170,9 +170,9 @@ def list_(context: Context, *options: bytes) -> Reply:
         if option.upper() == b"WITHCODE" and not has_code:
             has_code = True
         elif option.upper() != b"LIBRARYNAME" or pattern is not None:
-            raise CommandError(f"Unknown argument {printable(option)}")
+            raise RefusedError(f"Unknown argument {printable(option)}")
         elif (pattern := next(rest, None)) is None:
-            raise CommandError("library name argument was not given")
+            raise RefusedError("library name argument was not given")
     store, pattern = context.keyspace.scripts, b"*" if pattern is None else pattern.lower()
     spend_on_scripts(
         context, glob_steps(pattern, [*store.libraries]) + _LISTED_STEPS * len(store.functions)
@@ -217,7 +217,7 @@ def dump(context: Context) -> Reply:
 
 
 def _sources_in(payload: bytes) -> list[bytes]:
-    wrong = CommandError("DUMP payload version or checksum are wrong")
+    wrong = RefusedError("DUMP payload version or checksum are wrong")
     body = payload[_DUMP_HEAD_BYTES:]
     if len(body) > 2 * MAX_LIBRARIES_BYTES or not payload.startswith(_dump_head(body)):
         raise wrong
@@ -235,7 +235,7 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
         raise _SurplusError
     store, policy = context.keyspace.scripts, policy.upper()
     if policy not in {b"APPEND", b"REPLACE", b"FLUSH"}:
-        raise CommandError(
+        raise RefusedError(
             "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         )
     context.spend(len(payload) // _BYTES_PER_STEP)
@@ -243,7 +243,7 @@ def restore(context: Context, payload: bytes, policy: bytes = b"APPEND", *surplu
     for source in _sources_in(payload):
         library = _compile(context, source, new)
         if policy == b"APPEND" and library.name in store.libraries:
-            raise CommandError(f"Library {printable(library.name)} already exists")
+            raise RefusedError(f"Library {printable(library.name)} already exists")
         new[library.name] = library
     store.set_libraries((new if policy == b"FLUSH" else store.libraries | new).values())
     return OK

@@ -7,7 +7,7 @@ from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
-from quorate.kv.errors import CommandError, NoRoomError, TooMuchWorkError, out_of_memory
+from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
 from quorate.kv.table.context import Context, Random
@@ -91,7 +91,7 @@ class ScriptHost:
         steps: the work of the command or its transaction so far, including the script's.
 
     Raises:
-        CommandError: the flags do not allow this run.
+        RefusedError: the flags do not allow this run.
     """
 
     def __init__(
@@ -116,7 +116,7 @@ class ScriptHost:
         if self._is_full and not self._is_read_only and "allow-oom" not in flags:
             raise out_of_memory()
         if is_read_only and not self._is_read_only:
-            raise CommandError("Can not execute a script with write flag using *_ro command.")
+            raise RefusedError("Can not execute a script with write flag using *_ro command.")
         self._is_full = False
 
     @property
@@ -128,7 +128,7 @@ class ScriptHost:
     def used_steps(self) -> int:
         return min(self.steps, self.max_steps) - self._first_steps
 
-    def cause_of(self, error: CommandError) -> CommandError:
+    def cause_of(self, error: RefusedError) -> RefusedError:
         """Returns the error of the ceiling if that is the limit which the sandbox has met."""
         is_ceiling = isinstance(error, LimitError) and self.steps > self.max_steps
         if is_ceiling and self._old_budget is None:
@@ -139,7 +139,7 @@ class ScriptHost:
         """Runs a script; `cost_key` names it in `WorkMeasured`.
 
         Raises:
-            CommandError: it has reached a limit, and was undone.
+            RefusedError: it has reached a limit, and was undone.
         """
         context, keyspace = self._context, self._context.keyspace
         steps, max_reply_bytes = context.steps, context.max_reply_bytes
@@ -151,12 +151,12 @@ class ScriptHost:
             reply = script(self)
             context.max_reply_bytes = max_reply_bytes
             context.check_reply(reply_bytes(reply, counts_all=counts_all))
-        except CommandError as error:
+        except RefusedError as error:
             keyspace.undo()
             if self._old_budget is not None:
                 self._old_budget.charge_undo(self)
             cause = self.cause_of(error)
-            raise CommandError(f"the script was undone: {cause.text}", code=cause.code) from None
+            raise RefusedError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
             keyspace.end_recording()
             keyspace.events.add(WorkMeasured(cost_key, self.used_steps))
@@ -174,7 +174,7 @@ class ScriptHost:
         except TooMuchWorkError:
             self.steps = 2 * self.max_steps  # so the sandbox ends the script
             return None
-        except CommandError as error:
+        except RefusedError as error:
             return ErrorReply(error.code, error.text)
 
     def may_call(self, arguments: list[bytes]) -> bool | None:
@@ -184,7 +184,7 @@ class ScriptHost:
             return False if self._is_forbidden(arguments[0]) else None
         try:
             self._check_permission(command, arguments)
-        except CommandError:
+        except RefusedError:
             return False
         return True
 
@@ -209,24 +209,24 @@ class ScriptHost:
             self.steps += _CHECK_STEPS * len(arguments)
             try:
                 check(command, arguments, self._context.level)
-            except CommandError as error:
-                raise CommandError(f"ACL failure in script: {error.text}") from None
+            except RefusedError as error:
+                raise RefusedError(f"ACL failure in script: {error.text}") from None
 
     def _admitted(self, arguments: list[bytes]) -> Command:
         """Returns the command of a call, after Redis's checks in Redis's order."""
         command = self._find(arguments)
         if command is None:
             if self._is_forbidden(arguments[0]):
-                raise CommandError("This Redis command is not allowed from script")
-            raise CommandError("Unknown Redis command called from script")
+                raise RefusedError("This Redis command is not allowed from script")
+            raise RefusedError("Unknown Redis command called from script")
         try:
             command.syntax.check_length(arguments)
-        except CommandError:
-            raise CommandError("Wrong number of args calling Redis command from script") from None
+        except RefusedError:
+            raise RefusedError("Wrong number of args calling Redis command from script") from None
         self._check_permission(command, arguments)
         if command.writes(arguments):
             if self._is_read_only:
-                raise CommandError("Write commands are not allowed from read-only scripts.")
+                raise RefusedError("Write commands are not allowed from read-only scripts.")
             if self._is_full and command.may_add_data:
                 raise out_of_memory()
             self._is_full = False  # a script that has begun to write may finish
@@ -237,7 +237,7 @@ class ScriptHost:
         if command is _SELECT:
             number = parse_integer(arguments[1])
             if not 0 <= number < DATABASES:
-                raise CommandError("DB index is out of range")
+                raise RefusedError("DB index is out of range")
             self._database = number
         context = self._context
         context.database = context.keyspace.databases[self._database]
@@ -268,7 +268,7 @@ def _check_key_sizes(command: Command, arguments: list[bytes]) -> None:
     for argument in arguments:
         if len(argument) > MAX_KEY_BYTES:
             if any(len(key) > MAX_KEY_BYTES for key, _ in command.used_keys(arguments)):
-                raise CommandError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
+                raise RefusedError(f"key exceeds maximum allowed size ({MAX_KEY_BYTES} bytes)")
             return
 
 

@@ -7,7 +7,7 @@ from zlib import crc32
 
 from quorate.kv.data.script_store import sha_of
 from quorate.kv.data.types.scripts import SavedScript
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_7
 from quorate.kv.old_levels import scripts as level6
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts
@@ -60,15 +60,15 @@ def cost_key(name: bytes, arguments: Sequence[bytes]) -> int:
 def split_keys(count: int, arguments: tuple[bytes, ...]) -> tuple[list[bytes], list[bytes]]:
     """Returns `KEYS` and `ARGV`."""
     if count > len(arguments):
-        raise CommandError("Number of keys can't be greater than number of args")
+        raise RefusedError("Number of keys can't be greater than number of args")
     if count < 0:
-        raise CommandError("Number of keys can't be negative")
+        raise RefusedError("Number of keys can't be negative")
     words = list(arguments)
     return words[:count], words[count:]
 
 
 def compile_source(context: Context, source: bytes, *, is_library: bool) -> None:
-    """Compiles a source or raises `CommandError`. A failure costs as much as the slowest source."""
+    """Compiles a source or raises `RefusedError`. A failure costs as much as the slowest source."""
     spend_on_scripts(context, 1)
     if context.level < Since.WORK_CEILING:
         level6.compile_source(context, source, is_library=is_library)
@@ -126,7 +126,7 @@ def _evalsha(
         if script is not None:
             host = ScriptHost(context, script.flags, is_read_only=is_read_only)
             return host.run(_runner(context, script, name, keys, arguments), cost_key(sha, rest))
-    raise CommandError("No matching script. Please use EVAL.", code="NOSCRIPT")
+    raise RefusedError("No matching script. Please use EVAL.", code="NOSCRIPT")
 
 
 @_running(
@@ -185,14 +185,14 @@ def exists(context: Context, *shas: bytes) -> Reply:
 @_SCRIPT.define("FLUSH [ASYNC | SYNC]", "Remove all scripts.")
 def flush(context: Context, *mode: bytes) -> Reply:
     if [each.upper() for each in mode] not in ([], [b"ASYNC"], [b"SYNC"]):
-        raise CommandError("SCRIPT FLUSH only support SYNC|ASYNC option")
+        raise RefusedError("SCRIPT FLUSH only support SYNC|ASYNC option")
     context.keyspace.scripts.flush_scripts()
     return OK
 
 
 @_SCRIPT.define("KILL", "Return an error: a script that takes too long ends by itself.")
 def kill(_: Context) -> Reply:
-    raise CommandError("No scripts in execution right now.", code="NOTBUSY")
+    raise RefusedError("No scripts in execution right now.", code="NOTBUSY")
 
 
 @_SCRIPT.define("LOAD script", "Keep a script for EVALSHA, and return its SHA-1.")

@@ -8,7 +8,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
@@ -105,7 +105,7 @@ class Context:
         return one object or two.
 
         Raises:
-            CommandError: the key holds another type, or the work would pass the ceiling.
+            RefusedError: the key holds another type, or the work would pass the ceiling.
         """
         value = self.database.get(key)
         if value is None:
@@ -171,7 +171,7 @@ class Context:
         """Refuses a command if its reply would have this many bytes and that is too many."""
         if length > self.max_reply_bytes:
             limit = self.max_reply_bytes
-            raise CommandError(f"reply exceeds maximum allowed size ({limit} bytes)")
+            raise RefusedError(f"reply exceeds maximum allowed size ({limit} bytes)")
 
     def notify(
         self, event_class: int, event: bytes, key: bytes, database: Database | None = None

@@ -9,7 +9,7 @@ a `Family`:
         return context.database.get(key)
 
 The function gets a `Context` and the arguments, with integers as int. It returns the reply as a
-value or raises a `CommandError`, and then it must not have changed anything. A read runs on one
+value or raises a `RefusedError`, and then it must not have changed anything. A read runs on one
 node, a write on every node when its entry is applied. So a write depends on nothing but its
 arguments and what the `Context` holds.
 
@@ -22,7 +22,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from quorate.kv.data.events.records import WorkMeasured
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.demand import FindDemand
@@ -277,7 +277,7 @@ class Command(Definition):
             return None
         try:
             _, options = (self.syntax if level is None else self.syntax_at(level)).parse(arguments)
-        except CommandError:
+        except RefusedError:
             return None
         return arguments[1] if "GET" in options else None
 
@@ -285,7 +285,7 @@ class Command(Definition):
         """Runs a call, given as name and arguments. Sets `context.options` to its options.
 
         Raises:
-            CommandError: the call has failed, and has changed nothing.
+            RefusedError: the call has failed, and has changed nothing.
         """
         if self.is_write and context.keyspace.has_feeds and not self.is_scripting:
             check_write_with_feeds(context, self.name, arguments, self.used_keys)
@@ -320,7 +320,7 @@ class Command(Definition):
             return
         try:
             used = self.used_keys(arguments)
-        except CommandError:
+        except RefusedError:
             return  # the call fails too
         for part in in_parts(used):
             context.keyspace.events.track_keys([key for key, _ in part], reader)

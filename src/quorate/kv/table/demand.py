@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.doubles import parse_double
 from quorate.protocol.integers import MAX_INTEGER, plain_number
 
@@ -78,7 +78,7 @@ class Demand:
 FindDemand = Callable[[list[bytes]], Demand | None]
 """Takes the name and arguments of a call; returns None if this call never waits.
 
-It may raise the `CommandError` of a wrong call.
+It may raise the `RefusedError` of a wrong call.
 """
 
 
@@ -89,10 +89,10 @@ def parse_timeout_s(argument: bytes) -> int:
         return 1000 * whole
     seconds = parse_double(argument, may_saturate=True)
     if seconds is None:
-        raise CommandError("timeout is not a float or out of range")
+        raise RefusedError("timeout is not a float or out of range")
     timeout_ms = math.ceil(max(-1.0, min(1000 * seconds, float(MAX_INTEGER))))
     if timeout_ms < 0:
-        raise CommandError("timeout is negative")
+        raise RefusedError("timeout is negative")
     if timeout_ms > _LONGEST_TIMEOUT_MS:
-        raise CommandError("timeout is out of range")
+        raise RefusedError("timeout is out of range")
     return timeout_ms

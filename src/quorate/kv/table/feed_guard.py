@@ -7,7 +7,7 @@ from typing import Final
 
 from quorate.kv.data.feeds.feed import STREAM_PREFIX
 from quorate.kv.data.feeds.streams import APPEND_STEPS
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.access import WRITE, FindKeys
 from quorate.kv.table.context import Context
 from quorate.kv.work import too_much_work
@@ -22,7 +22,7 @@ def check_write_with_feeds(
     """Checks a write before it changes anything.
 
     Raises:
-        CommandError: it would change more of a feed's stream than its groups. The stream's name is
+        RefusedError: it would change more of a feed's stream than its groups. The stream's name is
             reserved in the other databases too, since `SWAPDB` can make any the first.
         TooMuchWorkError: the entries for its keys would pass the ceiling. Once a key has changed,
             its entry cannot be refused.
@@ -39,7 +39,7 @@ def check_write_with_feeds(
                 continue
             if key in table.by_stream:
                 where = "" if is_first_database else ", in database 0"
-                raise CommandError(
+                raise RefusedError(
                     f"'{printable(key)}' is the stream of a feed: only consumer groups can change "
                     f"it{where}; remove it with QUORATE.FEED DEL"
                 )

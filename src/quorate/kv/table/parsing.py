@@ -2,25 +2,25 @@
 
 from collections.abc import Sequence
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.integers import MAX_INTEGER
 
 
-def syntax_error() -> CommandError:
+def syntax_error() -> RefusedError:
     """Returns the error for an unknown, misplaced or incomplete option."""
-    return CommandError("syntax error")
+    return RefusedError("syntax error")
 
 
 def parse_at_least(argument: bytes, least: int, error: str) -> int:
     """Returns an integer of at least `least`. Any other argument is refused with the given text."""
     try:
         number = parse_integer(argument)
-    except CommandError:
-        raise CommandError(error) from None
+    except RefusedError:
+        raise RefusedError(error) from None
     if number < least:
-        raise CommandError(error)
+        raise RefusedError(error)
     return number
 
 
@@ -33,7 +33,7 @@ def parse_signed_count(argument: bytes) -> int:
     """Returns an integer that fits into 64 bits even when it is negated."""
     number = parse_integer(argument)
     if number < -MAX_INTEGER:
-        raise CommandError(
+        raise RefusedError(
             f"value is out of range, value must between {-MAX_INTEGER} and {MAX_INTEGER}"
         )
     return number
@@ -114,7 +114,7 @@ def _counted_keys(arguments: list[bytes], position: int, rights: int) -> UsedKey
     """Returns no keys for a wrong number: the command refuses that before it touches a key."""
     try:
         stop = position + 1 + parse_numkeys(arguments[position])
-    except CommandError:
+    except RefusedError:
         return []
     return (
         [(key, rights) for key in arguments[position + 1 : stop]] if stop <= len(arguments) else []
@@ -125,8 +125,8 @@ def parse_timeout_ms(argument: bytes) -> int:
     """Returns the timeout of `WAIT`, or that after `BLOCK`."""
     try:
         timeout_ms = parse_integer(argument)
-    except CommandError:
-        raise CommandError("timeout is not an integer or out of range") from None
+    except RefusedError:
+        raise RefusedError("timeout is not an integer or out of range") from None
     if timeout_ms < 0:
-        raise CommandError("timeout is negative")
+        raise RefusedError("timeout is negative")
     return timeout_ms

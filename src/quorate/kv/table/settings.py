@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from quorate.kv.data.events.notifier import parse_classes, show_classes
 from quorate.kv.data.settings import ClusterSettings, EvictionPolicy
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since
@@ -40,7 +40,7 @@ class ClusterSetting(NamedTuple):
     Attributes:
         attribute: the attribute of `ClusterSettings` that holds its value.
         level: the feature level from which it can be changed.
-        parse: returns the value for a text, or raises `CommandError` with the reason alone.
+        parse: returns the value for a text, or raises `RefusedError` with the reason alone.
         show: returns the text for a value, which `parse` accepts.
         is_shown_earlier: whether `CONFIG GET` shows its default at earlier levels.
     """
@@ -55,16 +55,16 @@ class ClusterSetting(NamedTuple):
 def parse_between(least: int, most: int, text: bytes) -> int:
     """Parses the value of a numeric setting."""
     if not is_integer(text):
-        raise CommandError("argument couldn't be parsed into an integer")
+        raise RefusedError("argument couldn't be parsed into an integer")
     if not least <= int(text) <= most:
-        raise CommandError(f"argument must be between {least} and {most} inclusive")
+        raise RefusedError(f"argument must be between {least} and {most} inclusive")
     return int(text)
 
 
 def _parse_size(text: bytes) -> int:
     found = _match_size(text.lower())
     if found is None or (size := int(found[1]) * _UNITS[found[2]]) > MAX_INTEGER:
-        raise CommandError("argument must be a memory value")
+        raise RefusedError("argument must be a memory value")
     return size
 
 
@@ -73,12 +73,12 @@ def _parse_policy(text: bytes) -> EvictionPolicy:
         if text.lower() == policy.value.encode():
             return policy
     names = ", ".join(policy.value for policy in EvictionPolicy)
-    raise CommandError(f"argument(s) must be one of the following: {names}")
+    raise RefusedError(f"argument(s) must be one of the following: {names}")
 
 
 def _parse_switch(text: bytes) -> bool:
     if text.lower() not in {b"yes", b"no"}:
-        raise CommandError("argument must be 'yes' or 'no'")
+        raise RefusedError("argument must be 'yes' or 'no'")
     return text.lower() == b"yes"
 
 
@@ -140,7 +140,7 @@ def with_changes(
             return None
         try:
             values[setting.attribute] = setting.parse(text.encode())
-        except CommandError:
+        except RefusedError:
             return None
     changed = replace(settings, **values)
     if "max_memory" in values:

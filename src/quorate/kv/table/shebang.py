@@ -2,7 +2,7 @@
 
 import re
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 
 FLAGS = ("no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys")
 """Only the first two have an effect."""
@@ -16,12 +16,12 @@ def _words(source: bytes, *, if_endless: str, if_malformed: str) -> list[bytes]:
     """Splits the first line. The end of a word may be quoted."""
     end = source.find(b"\n", 0, _MAX_LINE_BYTES)
     if end < 0:
-        raise CommandError(if_endless)
+        raise RefusedError(if_endless)
     words, position = [], 0
     while position < end:
         found = _WORD.match(source, position, end)
         if found is None:
-            raise CommandError(if_malformed)
+            raise RefusedError(if_malformed)
         words.append(b"".join(found.groups(b"")))
         position = found.end()
     return words
@@ -35,15 +35,15 @@ def script_flags(source: bytes) -> tuple[str, ...] | None:
         source, if_endless="Invalid script shebang", if_malformed="Invalid engine in script shebang"
     )
     if engine != b"#!lua":
-        raise CommandError(f"Unexpected engine in script shebang: {printable(engine)}")
+        raise RefusedError(f"Unexpected engine in script shebang: {printable(engine)}")
     given = set()
     for option in options:
         if not option.startswith(b"flags="):
-            raise CommandError(f"Unknown lua shebang option: {printable(option)}")
+            raise RefusedError(f"Unknown lua shebang option: {printable(option)}")
         listed = option.removeprefix(b"flags=")
         for flag in map(printable, listed.split(b",") if listed else []):
             if flag not in FLAGS:
-                raise CommandError(f"Unexpected flag in script shebang: {flag}")
+                raise RefusedError(f"Unexpected flag in script shebang: {flag}")
             given.add(flag)
     return tuple(flag for flag in FLAGS if flag in given)
 
@@ -51,23 +51,23 @@ def script_flags(source: bytes) -> tuple[str, ...] | None:
 def library_name(source: bytes) -> bytes:
     """Returns the name that a library gives itself."""
     if not source.startswith(b"#!"):
-        raise CommandError("Missing library metadata")
+        raise RefusedError("Missing library metadata")
     invalid = "Invalid library metadata"
     engine, *options = _words(source, if_endless=invalid, if_malformed=invalid)
     name = None
     for option in options:
         if not option.lower().startswith(b"name="):
-            raise CommandError(f"Invalid metadata value given: {printable(option)}")
+            raise RefusedError(f"Invalid metadata value given: {printable(option)}")
         if name is not None:
-            raise CommandError("Invalid metadata value, name argument was given multiple times")
+            raise RefusedError("Invalid metadata value, name argument was given multiple times")
         name = option.partition(b"=")[2]
     if name is None:
-        raise CommandError("Library name was not given")
+        raise RefusedError("Library name was not given")
     if not _is_name(name):
-        raise CommandError(
+        raise RefusedError(
             "Library names can only contain letters, numbers, or underscores(_) and must be at "
             "least one character long"
         )
     if engine.lower() != b"#!lua":
-        raise CommandError(f"Engine '{printable(engine[2:])}' not found")
+        raise RefusedError(f"Engine '{printable(engine[2:])}' not found")
     return name

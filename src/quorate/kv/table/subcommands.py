@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.access import categories_of
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, SimpleString
@@ -159,7 +159,7 @@ class Subcommands(Generic[ResultT]):
         forms.sort(key=lambda form: (groups.index(form.categories), form.name))
         return {form.name: form.categories for form in forms}
 
-    def unknown(self, given: bytes) -> CommandError:
+    def unknown(self, given: bytes) -> RefusedError:
         """Returns the error for an argument that names no subcommand."""
         return self.refusal(self._error or UNKNOWN, given)
 
@@ -168,7 +168,7 @@ class Subcommands(Generic[ResultT]):
         return self.resolve(arguments, context.level)(context, *arguments[1:])
 
     def resolve(self, arguments: Sequence[bytes], level: int) -> Callable[..., ResultT | Reply]:
-        """Returns the function of a call, or raises `CommandError` if it fits no subcommand."""
+        """Returns the function of a call, or raises `RefusedError` if it fits no subcommand."""
         forms = self._runs.get(arguments[0].upper() if arguments else None)
         if forms is None or forms[0][0].level > level:
             raise self.unknown(arguments[0])
@@ -178,7 +178,7 @@ class Subcommands(Generic[ResultT]):
         is_unknown = form.was_unknown and level < Since.CORRECTED_REPLIES
         raise self.refusal(UNKNOWN if is_unknown else form.wrong_length, arguments[0])
 
-    def refusal(self, text: str, given: bytes) -> CommandError:
+    def refusal(self, text: str, given: bytes) -> RefusedError:
         """Returns an error such as `SURPLUS` for a subcommand as the client has spelt it."""
         name = f"{self._command}|{printable(given)}".lower()
-        return CommandError(text.format(given=printable(given), command=self._command, name=name))
+        return RefusedError(text.format(given=printable(given), command=self._command, name=name))

@@ -15,7 +15,7 @@ from typing import Final, cast
 
 from mypy_extensions import i64
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.arguments import INTEGERS, KEYS, UNIX_TIMES, Argument, parse_arguments
 from quorate.protocol.integers import is_integer, plain_number
 from quorate.slices import PART_ITEMS, pause_point
@@ -41,7 +41,7 @@ def parse_integer(argument: bytes) -> int:
     """Returns a signed integer of 64 bits.
 
     Raises:
-        CommandError: the argument is not such an integer.
+        RefusedError: the argument is not such an integer.
     """
     number = plain_number(argument)
     if number >= 0:  # by far the most frequent
@@ -50,7 +50,7 @@ def parse_integer(argument: bytes) -> int:
         return -number
     if is_integer(argument):
         return int(argument)
-    raise CommandError("value is not an integer or out of range")
+    raise RefusedError("value is not an integer or out of range")
 
 
 def _values(arguments: list[bytes], end: int) -> list[bytes | int]:
@@ -145,7 +145,7 @@ class Syntax:
         """Returns the positional values and the options of a call, given as name and arguments.
 
         Raises:
-            CommandError: the call does not have this syntax.
+            RefusedError: the call does not have this syntax.
         """
         given = len(arguments)
         if given == self.plain_length:
@@ -179,8 +179,8 @@ class Syntax:
             raise self._wrong_number
 
     @property
-    def _wrong_number(self) -> CommandError:
-        return CommandError(f"wrong number of arguments for '{self.name}' command")
+    def _wrong_number(self) -> RefusedError:
+        return RefusedError(f"wrong number of arguments for '{self.name}' command")
 
     def _parse_options(self, arguments: list[bytes]) -> Options:
         options: Options = {}
@@ -191,14 +191,14 @@ class Syntax:
                 pause_point()
             option = self._find_option(arguments[position])
             if chosen_groups & option.group_bit and option.name not in options:
-                raise CommandError("syntax error")
+                raise RefusedError("syntax error")
             chosen_groups |= option.group_bit
             position += 1
             if not option.has_value:
                 options[option.name] = 1
                 continue
             if position == len(arguments):
-                raise CommandError("syntax error")
+                raise RefusedError("syntax error")
             value = arguments[position]
             options[option.name] = parse_integer(value) if option.is_integer else value
             position += 1
@@ -207,5 +207,5 @@ class Syntax:
     def _find_option(self, argument: bytes) -> _Option:
         option = self._options.get(argument) or self._options.get(argument.upper())
         if option is None:
-            raise CommandError(self._unknown_option.format(argument.decode(errors="replace")))
+            raise RefusedError(self._unknown_option.format(argument.decode(errors="replace")))
         return option

@@ -7,7 +7,7 @@ on the data need a *confirmed* login: one that was checked after a read index (`
 from collections import Counter
 
 from quorate.kv.acl.users import DEFAULT_NAME
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.auth.denials import Denials
 from quorate.node.auth.failed_logins import FailedLogins
 from quorate.node.auth.known_users import KnownUsers
@@ -50,12 +50,12 @@ class Logins:
         command: bytes,
         level: int,
     ) -> None:
-        """Logs a client in, or raises `CommandError`. `ACL LOG` shows the name of the command."""
+        """Logs a client in, or raises `RefusedError`. `ACL LOG` shows the name of the command."""
         address = connection.addresses[0]
         is_due = connection.auth.due_login == connection.request_number
         if not is_due and now < self.failed.earliest(address, credentials, now):
             text = "too many failed logins from this address: this one was not checked"
-            raise CommandError(text, code="TRYAGAIN")
+            raise RefusedError(text, code="TRYAGAIN")
         name, password = credentials
         user = self.known.users.authenticate(name, password)
         if user is None:
@@ -63,8 +63,8 @@ class Logins:
             self.denials.add(connection, now, reason="auth", subject=command, user=name)
             text = "invalid username-password pair or user is disabled"
             if connection.has_present_users or level < Since.USERS:
-                raise CommandError(f"{text}.", code="WRONGPASS")
-            raise CommandError(
+                raise RefusedError(f"{text}.", code="WRONGPASS")
+            raise RefusedError(
                 f"{text}, as far as this node knows without a leader", code="UNAVAILABLE"
             )
         self.failed.accept(address, credentials)

@@ -2,7 +2,7 @@
 
 from quorate.kv.acl.selectors import UNKNOWN_NAME, RuleError
 from quorate.kv.acl.users import User
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
 from quorate.node.parsing.definition import admission_of
 from quorate.node.parsing.missing_commands import LATER_NAMES, MISSING_COMMANDS, MISSING_SUBCOMMANDS
@@ -11,7 +11,7 @@ from quorate.node.parsing.table import CommandTable
 from quorate.node.traits import Trait
 
 
-def unknown_subcommand(command: Definition, arguments: Arguments) -> CommandError | None:
+def unknown_subcommand(command: Definition, arguments: Arguments) -> RefusedError | None:
     """Returns the error for an unknown subcommand, if rules can name the command's subcommands."""
     subcommands = command.subcommands
     if subcommands is None or not subcommands.has_rules or len(arguments) < 2:
@@ -20,7 +20,7 @@ def unknown_subcommand(command: Definition, arguments: Arguments) -> CommandErro
 
 
 def check_call(user: User, command: Definition, arguments: Arguments, parser: Parser) -> None:
-    """Raises `DeniedError` unless a user may make a call, or `CommandError` if it is invalid."""
+    """Raises `DeniedError` unless a user may make a call, or `RefusedError` if it is invalid."""
     error = unknown_subcommand(command, arguments)
     if error is not None:
         raise error

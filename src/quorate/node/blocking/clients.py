@@ -21,7 +21,7 @@ from typing import Final
 
 from quorate.kv.blocking import TOO_LATE
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
@@ -121,7 +121,7 @@ class BlockedClients:
         """Lets a connection wait for the reply to its call.
 
         Raises:
-            CommandError: the waiters would take too much memory.
+            RefusedError: the waiters would take too much memory.
         """
         connection = waiter.connection
         if connection.final_reply is not None or self._pending.is_leaving:
@@ -146,7 +146,7 @@ class BlockedClients:
         limits = self._parser.limits
         most = limits.node_pending_bytes + WAITER_BYTES * limits.max_connections
         if self._bytes + waiter.size > most:
-            raise CommandError(f"blocked clients exceed maximum allowed memory ({most} bytes)")
+            raise RefusedError(f"blocked clients exceed maximum allowed memory ({most} bytes)")
 
     def end_batch(self, now: int, *, can_submit: bool) -> None:
         """Makes the attempts that join the node's next batch. Other new waiters begin to read."""
@@ -382,7 +382,7 @@ class BlockedClients:
         try:
             if not waiter.connection.state.is_trusted:
                 self._authorizer.check(waiter.connection, waiter.command, waiter.arguments, now)
-        except CommandError as error:
+        except RefusedError as error:
             self._finish(waiter, encode_error(error.code, error.text), now)
             return False
         return True

@@ -11,7 +11,7 @@ Drafts are for new clusters: a cluster at a released level is never raised to on
 from collections.abc import Iterable, Sequence
 
 from quorate.codec.batch import Submission, decode_batch
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
 from quorate.node.cluster.orders import not_leader_error
 from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, WallClocks
@@ -201,7 +201,7 @@ class ClusterLevel:
             Whether there was anything to raise.
 
         Raises:
-            CommandError: this node does not lead, a member does not offer that level or has not
+            RefusedError: this node does not lead, a member does not offer that level or has not
                 announced its levels, or the members' clocks differ.
         """
         if not self._raft.is_leader:
@@ -213,12 +213,12 @@ class ClusterLevel:
         if latest <= self.present:
             return False
         if behind := ", ".join(str(node) for node, level in known.items() if level < latest):
-            raise CommandError(
+            raise RefusedError(
                 f"member {behind} does not know level {latest} yet, or was not heard since this "
                 "node started: install the latest release there first"
             )
         date_ms = self.dates.majority_date(now)
         if date_ms is None:
-            raise CommandError(CLOCKS_DIFFER)
+            raise RefusedError(CLOCKS_DIFFER)
         self._replica.set_level(LevelChange(latest, date_ms), now)
         return True

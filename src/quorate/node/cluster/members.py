@@ -12,7 +12,7 @@ for operators, so the leader also adds those, and follows their changes.
 
 from collections.abc import Mapping
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.query import Query
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import (
@@ -70,19 +70,19 @@ class Members:
             self._replica.change_configuration(completed, now)  # if refused, it is tried again
 
     # ------------------------------------------------------------------ orders, for the leader
-    # Each raises `CommandError` or `ConfigurationError` with a text that says what to do.
+    # Each raises `RefusedError` or `ConfigurationError` with a text that says what to do.
 
     def find(self, node: NodeId) -> Member:
         member = self._raft.configuration.member(node)
         if member is None:
-            raise CommandError(f"there is no member {node}")
+            raise RefusedError(f"there is no member {node}")
         return member
 
     def check_data_id(self, node: NodeId, data_id: bytes) -> None:
         """Refuses an order that was meant for an earlier member with this id."""
         member = self._raft.configuration.member(node)
         if member is not None and member.data_id.encode() != data_id:
-            raise CommandError(
+            raise RefusedError(
                 f"not executed: member {member.id} is not the one with the data directory "
                 f"{printable(data_id)}: see `quorate member list`",
                 code="OUTDATED",
@@ -110,13 +110,13 @@ class Members:
             return
         refusal = self._replica.change_configuration(configuration, now)
         if refusal is not None:
-            raise CommandError(f"not now: {refusal.value}", code="TRYAGAIN")
+            raise RefusedError(f"not now: {refusal.value}", code="TRYAGAIN")
 
     def _with_added(self, member: Member, *, promote: bool) -> Configuration:
         configuration = self._raft.configuration
         if configuration.member(member.id) == member:  # it was added before
             if member.id in configuration.promoting and not promote:
-                raise CommandError(
+                raise RefusedError(
                     f"member {member.id} is to vote as soon as it has caught up: if it is not to, "
                     f"`quorate member remove {member.id}` first"
                 )
@@ -137,7 +137,7 @@ class Members:
             and not self._raft.configuration_is_committed
         ):
             # An earlier copy of this command may have removed it, and that entry may still be lost.
-            raise CommandError(f"not now: {ChangeRefusal.CHANGE_UNDER_WAY.value}", code="TRYAGAIN")
+            raise RefusedError(f"not now: {ChangeRefusal.CHANGE_UNDER_WAY.value}", code="TRYAGAIN")
         configuration = self._raft.configuration.without(node)
         if not force:
             self._check_quorum(configuration, node)
@@ -145,7 +145,7 @@ class Members:
 
     def _check_addresses(self, member: Member) -> None:
         if member.peer_address == member.client_address:
-            raise CommandError(
+            raise RefusedError(
                 f"clients and servers cannot both connect to {member.client_address}: give "
                 "different ports"
             )
@@ -153,7 +153,7 @@ class Members:
             theirs = {other.peer_address, other.client_address}
             shared = theirs & {member.peer_address, member.client_address}
             if other.id != member.id and shared:
-                raise CommandError(
+                raise RefusedError(
                     f"member {other.id} has the address {shared.pop()}: each needs its own"
                 )
 
@@ -165,7 +165,7 @@ class Members:
         unable = [node for node, follower in others.items() if not follower.is_able]
         count = len(configuration.voters)
         if count - len(silent) < configuration.majority:
-            raise CommandError(
+            raise RefusedError(
                 f"without member {gone}, {configuration.majority} of {count} voters would be "
                 "needed, but "
                 f"{', '.join(map(str, silent))} cannot be reached: nothing could be written any "
@@ -174,7 +174,7 @@ class Members:
             )
         if count - len(unable) < configuration.majority:
             names = ", ".join(map(str, unable))
-            raise CommandError(
+            raise RefusedError(
                 f"not now: voter {names} is being brought up, and is needed without member {gone}",
                 code="TRYAGAIN",
             )
@@ -192,25 +192,25 @@ class Members:
         successor = self._replica.successor(now)
         if successor is not None:
             self._replica.transfer_leadership(successor, now)
-            raise CommandError("not now: leadership is handed over first", code="TRYAGAIN")
+            raise RefusedError("not now: leadership is handed over first", code="TRYAGAIN")
 
     def transfer(self, to: NodeId | None, now: int) -> None:
         """Hands the leadership to a member; by default to the best successor."""
         successor = self._replica.successor(now)
         to = to or successor
         if not self._raft.is_leader:
-            raise CommandError("not now: this server has just ceased to lead", code="TRYAGAIN")
+            raise RefusedError("not now: this server has just ceased to lead", code="TRYAGAIN")
         if to is None:
-            raise CommandError("there is no other voter in touch that could lead")
+            raise RefusedError("there is no other voter in touch that could lead")
         if to == self._raft.leader:
             return
         if not self._raft.configuration.is_voter(to):
-            raise CommandError(f"node {to} is no voter, so it cannot lead")
+            raise RefusedError(f"node {to} is no voter, so it cannot lead")
         # Otherwise all writes would wait until the transfer times out.
         follower = self._raft.followers.get(to)
         if follower is not None and not follower.is_in_touch:
-            raise CommandError(f"node {to} cannot be reached, so it cannot lead")
+            raise RefusedError(f"node {to} cannot be reached, so it cannot lead")
         if follower is not None and follower.is_far_behind:
-            raise CommandError(f"not now: node {to} is being brought up", code="TRYAGAIN")
+            raise RefusedError(f"not now: node {to} is being brought up", code="TRYAGAIN")
         if not self._replica.transfer_leadership(to, now):
-            raise CommandError("not now: leadership is being handed over", code="TRYAGAIN")
+            raise RefusedError("not now: leadership is being handed over", code="TRYAGAIN")

@@ -7,7 +7,7 @@ in the state that the sender has seen: in the same term, with the same members, 
 An order without a stamp is executed whenever it arrives, as earlier releases expect.
 """
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.status import MemberStatus, NodeInfo, NodeStatus
 from quorate.raft.server_state import ServerState
 
@@ -16,9 +16,9 @@ TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
 """Error codes after which the order may be accepted shortly afterwards, with a new stamp."""
 
 
-def not_leader_error(leader_address: str | None) -> CommandError:
+def not_leader_error(leader_address: str | None) -> RefusedError:
     """Returns the refusal of an order by a node that does not lead."""
-    return CommandError(leader_address or "no leader is known", code="NOTLEADER")
+    return RefusedError(leader_address or "no leader is known", code="NOTLEADER")
 
 
 def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
@@ -49,7 +49,7 @@ class OrderStamps:
         """Returns an order without its stamp.
 
         Raises:
-            CommandError: this node leads, and the stamp is not valid any more.
+            RefusedError: this node leads, and the stamp is not valid any more.
         """
         if len(arguments) < 4 or arguments[-2].upper() != b"STAMP":
             return arguments
@@ -60,7 +60,7 @@ class OrderStamps:
     def _check(self, stamp: bytes) -> None:
         state, _, issued = stamp.rpartition(b"/")
         if not issued.isdigit() or len(issued) > 20:
-            raise CommandError("bad stamp: take order_stamp from the leader's QUORATE.STATUS")
+            raise RefusedError("bad stamp: take order_stamp from the leader's QUORATE.STATUS")
         # One process leads a term, so with an equal state the time is of this process's clock.
         if state != self._state.encode():
             reason = "the leader or the members have changed since the order was given"
@@ -68,7 +68,7 @@ class OrderStamps:
             reason = f"the order was given more than {STAMP_TTL_US // 1_000_000} s ago"
         else:
             return
-        raise CommandError(f"not executed: {reason}", code="OUTDATED")
+        raise RefusedError(f"not executed: {reason}", code="OUTDATED")
 
     @property
     def _state(self) -> str:

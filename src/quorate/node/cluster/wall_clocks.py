@@ -8,7 +8,7 @@ clocks agrees, so one wrong clock has no effect.
 
 from typing import NamedTuple
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
 from quorate.node.cluster.orders import not_leader_error
 from quorate.protocol.levels import Since
@@ -184,31 +184,31 @@ class WallClocks:
             Whether the date differed from the clocks.
 
         Raises:
-            CommandError: nothing was changed.
+            RefusedError: nothing was changed.
         """
         if not self._raft.is_leader:
             raise not_leader_error(leader_address)
         state = self._replica.state
         if state.last_applied_term != self._raft.current_term or self._raft.is_transferring:
-            raise CommandError("the leader is changing: try again in a moment", code="TRYAGAIN")
+            raise RefusedError("the leader is changing: try again in a moment", code="TRYAGAIN")
         date_ms, clocks_ms = self.date_as_leader(now), self.majority_date(now)
         if date_ms is None:
-            raise CommandError("the cluster has level 1, which has no date")
+            raise RefusedError("the cluster has level 1, which has no date")
         if shifts_deadlines and state.level < Since.DATE_CORRECTION:
-            raise CommandError(
+            raise RefusedError(
                 f"the date can be corrected from level {Since.DATE_CORRECTION} on, and the "
                 f"cluster has level {state.level}: `quorate date` says what to do"
             )
         if clocks_ms is None:
-            raise CommandError(CLOCKS_DIFFER)
+            raise RefusedError(CLOCKS_DIFFER)
         if abs(clocks_ms - date_ms) <= AGREEMENT_MS:
             return False
         if abs(clocks_ms - date_ms - by_ms) > AGREEMENT_MS:
-            raise CommandError(
+            raise RefusedError(
                 f"the date would change by {clocks_ms - date_ms} ms, not by {by_ms} ms: check the "
                 "clocks, and run `quorate date` again"
             )
         if clocks_ms < date_ms and not shifts_deadlines:
-            raise CommandError("the date is ahead of the clocks: `quorate date` says what to do")
+            raise RefusedError("the date is ahead of the clocks: `quorate date` says what to do")
         self._replica.correct_date(clocks_ms, now, shifts_deadlines=shifts_deadlines)
         return True

@@ -197,7 +197,7 @@ class NodeContext:
         """Executes the call. The caller has checked the number of arguments.
 
         Raises:
-            CommandError: the call is wrong or refused.
+            RefusedError: the call is wrong or refused.
         """
         arguments = self.arguments
         is_bare = command.is_raw or len(arguments) == 1

@@ -1,7 +1,7 @@
 """How a connection is named, and described in `CLIENT LIST` and `ACL LOG`."""
 
 from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path
 
@@ -69,13 +69,13 @@ def _flags(client: Connection) -> str:
 
 
 def connection_name(name: bytes) -> bytes:
-    """Returns the name, or raises `CommandError` if it is not valid for a connection."""
+    """Returns the name, or raises `RefusedError` if it is not valid for a connection."""
     return printable_name(name, "Client names")
 
 
 def printable_name(word: bytes, what: str) -> bytes:
     if len(word) > _MAX_NAME_BYTES:
-        raise CommandError(f"{what} cannot be longer than {_MAX_NAME_BYTES} bytes.")
+        raise RefusedError(f"{what} cannot be longer than {_MAX_NAME_BYTES} bytes.")
     if any(not 0x21 <= byte <= 0x7E for byte in word):
-        raise CommandError(f"{what} cannot contain spaces, newlines or special characters.")
+        raise RefusedError(f"{what} cannot contain spaces, newlines or special characters.")
     return word

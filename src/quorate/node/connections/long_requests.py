@@ -7,7 +7,7 @@ after the job has ended, with the time of that later turn.
 from collections.abc import Callable
 from typing import Final
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.calls.request_sizes import pending_bytes
 from quorate.node.connections.memory import ClientMemory
 from quorate.slices import Slicer, SliceTimer
@@ -21,7 +21,7 @@ class NeedsJobError(Exception):
     """A request has turned out to be long. It has had no effect, and starts again as a job."""
 
 
-class OutgrownError(CommandError):
+class OutgrownError(RefusedError):
     """A request with its decoded payloads is too large."""
 
 

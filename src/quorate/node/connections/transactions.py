@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
@@ -75,7 +75,7 @@ class Queue:
         """Refuses a command for the transaction if the cluster has no transactions."""
         if not self.is_supported:
             self.failure = f"{ABORTED}: {NOT_SUPPORTED}, and nothing of it was executed"
-            raise CommandError(f"{NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
+            raise RefusedError(f"{NOT_SUPPORTED}: nothing between MULTI and EXEC is executed")
 
 
 class TransactionState:
@@ -153,12 +153,12 @@ class TransactionState:
         self.size -= self.queue.size
         self.queue = Queue(is_supported=True, failure=f"{ABORTED}.")
 
-    def refuse(self, command: Definition, error: CommandError) -> CommandError:
+    def refuse(self, command: Definition, error: RefusedError) -> RefusedError:
         """Notes that a command was not admitted; returns the error to answer."""
         if Trait.COMMITS in command.traits:
             self.end()
             reason = error.text if error.code == "ERR" else str(error)
-            return CommandError(f"Transaction discarded because of: {reason}", code="EXECABORT")
+            return RefusedError(f"Transaction discarded because of: {reason}", code="EXECABORT")
         if self.queue is not None:
             self.abort()
         elif Trait.WATCHES in command.traits and error.code != "NOAUTH":

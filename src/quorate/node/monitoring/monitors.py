@@ -7,7 +7,7 @@ loses its permission is disconnected too.
 from collections.abc import Callable
 from typing import Final
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection
@@ -40,7 +40,7 @@ class Monitors:
         """Executes `MONITOR`."""
         if connection.id not in self._monitors:
             if self.count >= MAX_MONITORS:
-                raise CommandError(
+                raise RefusedError(
                     f"this node has {MAX_MONITORS} monitors already: CLIENT LIST shows them with "
                     "flags=O, and CLIENT KILL ends one"
                 )

@@ -10,7 +10,7 @@ import msgspec
 
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.query import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.demand import Demand
@@ -106,7 +106,7 @@ class Parser:
         """Does what `look_up` does for a command that has to exist.
 
         Raises:
-            CommandError: the cluster has no such command, or the request was too large.
+            RefusedError: the cluster has no such command, or the request was too large.
         """
         command = self.look_up(arguments)
         if command is None:
@@ -119,23 +119,23 @@ class Parser:
         command.syntax.check_length(arguments)
         return command
 
-    def unknown(self, arguments: Arguments) -> CommandError:
+    def unknown(self, arguments: Arguments) -> RefusedError:
         """Returns the error for a call that `look_up` does not find."""
         if isinstance(arguments, RefusedRequest):
-            return CommandError(arguments.reason)
+            return RefusedError(arguments.reason)
         if self.table.refusal:
-            return CommandError(f"'{printable(arguments[0])}' is refused: {self.table.refusal}")
+            return RefusedError(f"'{printable(arguments[0])}' is refused: {self.table.refusal}")
         name = arguments[0].upper()
         later = self.table.commands.get(name)
         if later is not None and not self.is_level_current:
-            return CommandError(_LEVEL_NOT_CURRENT, code="NOTLEADER")
+            return RefusedError(_LEVEL_NOT_CURRENT, code="NOTLEADER")
         is_blocking_pop = later is not None and "blocking" in later.flags and name.startswith(b"B")
         if is_blocking_pop and self.level >= Since.COLLECTIONS:
-            return CommandError(
+            return RefusedError(
                 f"unknown command '{printable(arguments[0])}': commands that wait for an element "
                 f"are not supported. Repeat {name[1:].decode()} after a pause instead"
             )
-        return CommandError(
+        return RefusedError(
             f"unknown command '{printable(arguments[0])}', "
             f"with args beginning with: {_beginning(arguments[1:129])}"
         )
@@ -148,7 +148,7 @@ class Parser:
         """Returns the request for a command on the data. No argument is longer than `size`.
 
         Raises:
-            CommandError: the call is wrong.
+            RefusedError: the call is wrong.
             NeedsJobError: see `decode_payload`.
         """
         is_plain = len(arguments) == command.syntax.plain_length
@@ -158,7 +158,7 @@ class Parser:
         is_cheap = command.is_cheap
         if not is_plain:
             if self.level < Since.LOGGED_COMMANDS and is_set_with_options(arguments):
-                raise CommandError("syntax error")
+                raise RefusedError("syntax error")
             _, options = command.syntax_at(self.level).parse(arguments)
             is_cheap = is_cheap and "GET" not in options
         self.check_sizes(command, arguments, size)
@@ -182,7 +182,7 @@ class Parser:
         A compressed payload may stand for 88 times its size, so even a short one needs a job.
 
         Raises:
-            CommandError: the value is too large.
+            RefusedError: the value is too large.
             NeedsJobError: the request does not run as a job.
         """
         job = state.job
@@ -206,7 +206,7 @@ class Parser:
             return self._last_demand
         demand = None if command.waits_for is None else command.waits_for(arguments)
         if demand is not None and len(demand.sources) > MAX_BLOCKING_KEYS:
-            raise CommandError(f"blocking command exceeds maximum of {MAX_BLOCKING_KEYS} keys")
+            raise RefusedError(f"blocking command exceeds maximum of {MAX_BLOCKING_KEYS} keys")
         if not command.is_write and pending_bytes(arguments) <= _MAX_KEPT_CALL_BYTES:
             self._last_call, self._last_demand = arguments.copy(), demand
         return demand
@@ -217,7 +217,7 @@ class Parser:
             return state.database
         databases = databases_at(self.level)
         there = "is only database 0" if databases == 1 else f"are databases 0 to {databases - 1}"
-        raise CommandError(
+        raise RefusedError(
             f"no database is selected: there {there}, and another one was asked for. "
             "Go on with SELECT 0 or RESET"
         )
@@ -241,21 +241,21 @@ class Parser:
                 if len(argument) > limits.max_key_bytes:
                     raise self._long_key
             elif len(argument) > self._max_value_bytes:
-                raise CommandError(
+                raise RefusedError(
                     f"string exceeds maximum allowed size ({self._max_value_bytes} bytes)"
                 )
 
     @property
-    def _long_key(self) -> CommandError:
+    def _long_key(self) -> RefusedError:
         limit = self.limits.max_key_bytes
-        return CommandError(f"key exceeds maximum allowed size ({limit} bytes)")
+        return RefusedError(f"key exceeds maximum allowed size ({limit} bytes)")
 
 
 def parse_number(argument: bytes, what: str, *, least: int, most: int = MAX_INTEGER) -> int:
     """Parses a number in one of Quorate's own commands; the error calls it `what`."""
     text = argument[:20]
     if not text.isdigit() or not least <= int(text) <= most or len(argument) > 19:
-        raise CommandError(f"{what} is not a whole number from {least} to {most}")
+        raise RefusedError(f"{what} is not a whole number from {least} to {most}")
     return int(text)
 
 

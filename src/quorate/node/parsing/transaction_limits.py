@@ -1,7 +1,7 @@
 """Which commands a transaction may have, and how large it may be."""
 
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.connections.state import ConnectionState
@@ -18,7 +18,7 @@ def check_queued(
     """Checks a command between `MULTI` and `EXEC` that takes up `size` bytes.
 
     Raises:
-        CommandError: the call is wrong, or cannot be a part of this transaction.
+        RefusedError: the call is wrong, or cannot be a part of this transaction.
     """
     transactions = state.transactions
     queue = transactions.queue
@@ -28,7 +28,7 @@ def check_queued(
     elif command.traits and Trait.SELECTS in command.traits:
         # Redis would continue in the previous database, which the next commands are not for.
         if not 0 <= parse_integer(arguments[1]) < databases_at(parser.level):
-            raise CommandError("DB index is out of range")
+            raise RefusedError("DB index is out of range")
     elif queue.selected is None:
         parser.database(state)
     check_length(parser, transactions.length + 1)
@@ -50,7 +50,7 @@ def check_length(parser: Parser, commands: int) -> None:
     """Refuses a transaction of too many commands."""
     if parser.level < Since.LONG_TRANSACTIONS and commands > parser.limits.transaction_commands:
         most = parser.limits.transaction_commands
-        raise CommandError(f"transaction exceeds maximum allowed length ({most} commands)")
+        raise RefusedError(f"transaction exceeds maximum allowed length ({most} commands)")
 
 
 def check_memory(parser: Parser, size: int) -> None:
@@ -59,17 +59,17 @@ def check_memory(parser: Parser, size: int) -> None:
         _check_encoded(parser, size)
     elif size > parser.max_transaction_bytes:
         limit = parser.max_transaction_bytes
-        raise CommandError(f"transaction exceeds maximum allowed memory ({limit} bytes)")
+        raise RefusedError(f"transaction exceeds maximum allowed memory ({limit} bytes)")
 
 
-def not_allowed() -> CommandError:
-    return CommandError("Command not allowed inside a transaction")
+def not_allowed() -> RefusedError:
+    return RefusedError("Command not allowed inside a transaction")
 
 
 def _check_encoded(parser: Parser, size: int) -> None:
     limit = parser.max_request_bytes
     if size > limit:
-        raise CommandError(f"transaction exceeds maximum allowed size ({limit} bytes)")
+        raise RefusedError(f"transaction exceeds maximum allowed size ({limit} bytes)")
 
 
 def _check_local(parser: Parser, command: Definition, arguments: Arguments, earlier: int) -> None:
@@ -78,6 +78,6 @@ def _check_local(parser: Parser, command: Definition, arguments: Arguments, earl
         raise not_allowed()
     most = parser.limits.transaction_local_commands
     if earlier >= most:
-        raise CommandError(
+        raise RefusedError(
             f"transaction has more than {most} commands about the connection or the server"
         )

@@ -1,6 +1,6 @@
 """Why a node does not serve its data, and the order that ends a quarantine."""
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.comparison_status import Quarantine
 
 UNCONFIRMED = "unconfirmed"
@@ -37,9 +37,9 @@ class ServingState:
         return UNCONFIRMED if self.is_unconfirmed else ""
 
     def order_healing(self, data_id: bytes) -> None:
-        """Executes `QUORATE.MEMBER HEAL`, or raises `CommandError`."""
+        """Executes `QUORATE.MEMBER HEAL`, or raises `RefusedError`."""
         if data_id != self._data_id.encode():
-            raise CommandError(f"this node does not have the data '{printable(data_id)}'")
+            raise RefusedError(f"this node does not have the data '{printable(data_id)}'")
         if not self.was_removed:  # until then the cluster may need its log and its vote
-            raise CommandError(NOT_REMOVED, code="TRYAGAIN")
+            raise RefusedError(NOT_REMOVED, code="TRYAGAIN")
         self.is_healing_ordered = True

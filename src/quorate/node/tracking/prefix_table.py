@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.node.connections.tracker import Tracker
 
 MAX_PREFIX_BYTES: Final = 1024
@@ -43,12 +43,12 @@ class PrefixTable:
         """Refuses new prefixes of a connection if they overlap, or exceed a limit."""
         existing = sorted(present)
         if len(existing) + len(new) > MAX_PREFIXES_OF_CONNECTION:
-            raise CommandError(f"a connection tracks up to {MAX_PREFIXES_OF_CONNECTION} prefixes")
+            raise RefusedError(f"a connection tracks up to {MAX_PREFIXES_OF_CONNECTION} prefixes")
         if self._count + len(new) > MAX_PREFIXES:
-            raise CommandError(f"the connections of a node track up to {MAX_PREFIXES} prefixes")
+            raise RefusedError(f"the connections of a node track up to {MAX_PREFIXES} prefixes")
         for position, prefix in enumerate(new):
             if len(prefix) > MAX_PREFIX_BYTES:
-                raise CommandError(f"a prefix cannot be longer than {MAX_PREFIX_BYTES} bytes")
+                raise RefusedError(f"a prefix cannot be longer than {MAX_PREFIX_BYTES} bytes")
             _check_overlap(prefix, existing, "an existing")
             _check_overlap(prefix, new[position + 1 :], "another provided")
 
@@ -94,7 +94,7 @@ class PrefixTable:
 def _check_overlap(prefix: bytes, others: list[bytes], which: str) -> None:
     for other in others:
         if prefix.startswith(other) or other.startswith(prefix):
-            raise CommandError(
+            raise RefusedError(
                 f"Prefix '{printable(prefix)}' overlaps with {which} prefix '{printable(other)}'. "
                 "Prefixes for a single client must not overlap."
             )

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.health import describe_down, describe_lag
@@ -367,7 +367,7 @@ class World:
 
 
 def _begin_comparison(server: SimulatedServer, node: Node) -> None:
-    with contextlib.suppress(CommandError):  # it may no longer lead
+    with contextlib.suppress(RefusedError):  # it may no longer lead
         node.comparer.begin_round(server.clock.now)
         server.happened["comparisons begun"] += 1
 

@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.shebang import library_name
 from quorate.rdb.values import PART_MEMBERS
 from quorate.transfer.loading import (
@@ -282,7 +282,7 @@ class Libraries:
     def add(self, record: LibraryRecord) -> None:
         try:
             name = library_name(record.code)
-        except CommandError:  # the cluster will say why it does not load
+        except RefusedError:  # the cluster will say why it does not load
             name = record.code
         self._by_name[name] = record
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.rdb import values
 from quorate.rdb.errors import ChecksumError, LongStringError, RdbError
@@ -56,10 +56,10 @@ def with_plain_value(
     Args:
         arguments: the name and at least three arguments.
         max_string_bytes: the limit on each string after it is decompressed.
-        count_bytes: gets the size of each part, and raises `CommandError` to refuse it.
+        count_bytes: gets the size of each part, and raises `RefusedError` to refuse it.
 
     Raises:
-        CommandError: the value is too large for this node.
+        RefusedError: the value is too large for this node.
     """
     parts: list[bytes] = []
     try:
@@ -73,7 +73,7 @@ def with_plain_value(
                 pause_point()
             payload.check_end()
     except LongStringError:
-        raise CommandError(
+        raise RefusedError(
             f"string exceeds maximum allowed size ({max_string_bytes} bytes)"
         ) from None
     except RdbError as error:

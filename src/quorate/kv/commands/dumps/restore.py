@@ -18,7 +18,7 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import Value
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import CollectionT, Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
@@ -40,8 +40,8 @@ _SCORED_STEPS: Final = 20
 """Also for a field's deadline, which is a member of a sorted set."""
 
 
-def _bad_data() -> CommandError:
-    return CommandError("Bad data format")
+def _bad_data() -> RefusedError:
+    return RefusedError("Bad data format")
 
 
 @RESTORING.command(
@@ -60,10 +60,10 @@ def restore(context: Context, key: bytes, ttl: bytes, kind: bytes, *rest: bytes)
     replaces, is_absolute = _parse_options(rest[1 + count :])
     database = context.database
     if not replaces and database.size_of(key) is not None:
-        raise CommandError("Target key name already exists.", code="BUSYKEY")
+        raise RefusedError("Target key name already exists.", code="BUSYKEY")
     deadline_ms = _deadline(context, parse_integer(ttl), is_absolute=is_absolute)
     if kind == plain.Defect.FOOTER:
-        raise CommandError("DUMP payload version or checksum are wrong")
+        raise RefusedError("DUMP payload version or checksum are wrong")
     context.spend(_KEY_STEPS)
     value = _value(context, key, kind, rest[1 : 1 + count])
     if value is None or (deadline_ms is not None and deadline_ms <= context.time_ms):
@@ -92,21 +92,21 @@ def _parse_options(options: Sequence[bytes]) -> tuple[bool, bool]:
             raise syntax_error()
         number = parse_integer(argument)
         if name == b"IDLETIME" and number < 0:
-            raise CommandError("Invalid IDLETIME value, must be >= 0")
+            raise RefusedError("Invalid IDLETIME value, must be >= 0")
         if name == b"FREQ" and not 0 <= number <= _MAX_FREQUENCY:
-            raise CommandError(f"Invalid FREQ value, must be >= 0 and <= {_MAX_FREQUENCY}")
+            raise RefusedError(f"Invalid FREQ value, must be >= 0 and <= {_MAX_FREQUENCY}")
     return b"REPLACE" in given, b"ABSTTL" in given
 
 
 def _deadline(context: Context, ttl_ms: int, *, is_absolute: bool) -> int | None:
     if ttl_ms < 0:
-        raise CommandError("Invalid TTL value, must be >= 0")
+        raise RefusedError("Invalid TTL value, must be >= 0")
     if ttl_ms == 0:
         return None
     if is_absolute:
         return context.keyspace.clock.time_of(ttl_ms)
     if ttl_ms > MAX_INTEGER - context.time_ms:
-        raise CommandError("invalid expire time in 'restore' command")
+        raise RefusedError("invalid expire time in 'restore' command")
     return context.time_ms + ttl_ms
 
 
@@ -148,7 +148,7 @@ def _built(
             if not count:
                 raise _bad_data()
             check_replacement(context, key, collection.size)
-    except CommandError:
+    except RefusedError:
         _discard(collection)
         raise
     return collection
@@ -195,7 +195,7 @@ def _add_fields(context: Context, fields: Hash, part: bytes) -> int:
     pay_for_changes(context, fields, len(new), checked_length(context, [each[0] for each in new]))
     for field, value, date_ms in new:
         if date_ms is not None and date_ms > LATEST_FIELD_DEADLINE_MS:
-            raise CommandError("invalid expire time of a field in 'restore' command")
+            raise RefusedError("invalid expire time of a field in 'restore' command")
         deadline_ms = None if date_ms is None else context.keyspace.clock.time_of(date_ms)
         if deadline_ms is None or deadline_ms > context.time_ms:
             if fields.set(field, value) is not None:

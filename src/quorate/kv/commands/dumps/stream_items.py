@@ -16,7 +16,7 @@ from quorate.kv.data.types.streams.groups import (
 )
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
@@ -64,18 +64,18 @@ def check_item(context: Context, stream: Stream, item: StreamItem) -> int:
     """Pays for `add_item`, and returns about how much memory that adds.
 
     Raises:
-        CommandError: the stream cannot take the item.
+        RefusedError: the stream cannot take the item.
     """
     if isinstance(item, EntryItem):
         if item.id <= stream.last_id or not item.fields or len(item.fields) % 2:
-            raise CommandError("Bad data format")
+            raise RefusedError("Bad data format")
         size = checked_length(context, item.fields)
         context.spend(_ENTRY_STEPS + len(item.fields) + 2 * size // COPIED_PER_STEP)
         return size
     context.spend(_GROUP_STEPS + 4 * item_bytes(item) // COPIED_PER_STEP)
     if isinstance(item, HistoryItem):
         if item.last_id < stream.top_id:
-            raise CommandError("the last ID is smaller than that of the stream's last entry")
+            raise RefusedError("the last ID is smaller than that of the stream's last entry")
         return 0
     group = item.name if isinstance(item, GroupItem) else item.group
     check_name(group)

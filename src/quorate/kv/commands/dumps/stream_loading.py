@@ -9,7 +9,7 @@ from quorate.kv.commands.dumps.stream_items import add_item, check_item
 from quorate.kv.commands.streams.arguments import parse_id
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import parse_at_least, syntax_error
@@ -41,7 +41,7 @@ def xload(context: Context, key: bytes, kind: bytes, *arguments: bytes) -> Reply
 
 def _parse_item(kind: bytes, arguments: Sequence[bytes]) -> StreamItem:
     if len(arguments) > 4 + 3 * PART_MEMBERS:
-        raise CommandError(f"QUORATE.XLOAD takes at most {PART_MEMBERS} pending entries")
+        raise RefusedError(f"QUORATE.XLOAD takes at most {PART_MEMBERS} pending entries")
     match kind, arguments:
         case b"HISTORY", [last_id, added, max_deleted_id]:
             return HistoryItem(parse_id(last_id), _count(added), parse_id(max_deleted_id))

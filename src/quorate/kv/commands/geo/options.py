@@ -2,7 +2,7 @@
 
 from quorate.kv.commands.geo.geohash import MAX_LATITUDE, MAX_LONGITUDE, Position, position_of
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.doubles import parse_double
@@ -24,21 +24,21 @@ _SHAPES = frozenset({b"BYRADIUS", b"BYBOX"})
 def _number(argument: bytes, error: str = "value is not a valid float") -> float:
     number = parse_double(argument)
     if number is None:
-        raise CommandError(error)
+        raise RefusedError(error)
     return number
 
 
 def parse_position(longitude: bytes, latitude: bytes) -> Position:
     east, north = _number(longitude), _number(latitude)
     if abs(east) > MAX_LONGITUDE or abs(north) > MAX_LATITUDE:
-        raise CommandError(f"invalid longitude,latitude pair {east:f},{north:f}")
+        raise RefusedError(f"invalid longitude,latitude pair {east:f},{north:f}")
     return east, north
 
 
 def parse_unit_m(argument: bytes) -> float:
     unit_m = _UNITS_M.get(argument.upper())
     if unit_m is None:
-        raise CommandError("unsupported unit provided. please use M, KM, FT, MI")
+        raise RefusedError("unsupported unit provided. please use M, KM, FT, MI")
     return unit_m
 
 
@@ -92,17 +92,17 @@ class Search:
         is_search = b"BYBOX" in options
         if self.destination is not None and self.has_details:
             subject = command if is_search else f"STORE option in {command}"
-            raise CommandError(
+            raise RefusedError(
                 f"{subject} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             )
         if is_search and self.given.isdisjoint(_CENTRES):
-            raise CommandError(
+            raise RefusedError(
                 f"exactly one of FROMMEMBER or FROMLONLAT can be specified for {command}"
             )
         if is_search and self.given.isdisjoint(_SHAPES):
-            raise CommandError(f"exactly one of BYRADIUS and BYBOX can be specified for {command}")
+            raise RefusedError(f"exactly one of BYRADIUS and BYBOX can be specified for {command}")
         if b"ANY" in self.given and self.count is None:
-            raise CommandError("the ANY argument requires COUNT argument")
+            raise RefusedError("the ANY argument requires COUNT argument")
 
     def set_option(self, name: bytes, *arguments: bytes) -> None:
         match name:
@@ -111,7 +111,7 @@ class Search:
             case b"COUNT":
                 self.count = parse_integer(arguments[0])
                 if self.count <= 0:
-                    raise CommandError("COUNT must be > 0")
+                    raise RefusedError("COUNT must be > 0")
             case b"STORE" | b"STOREDIST":
                 self.destination = arguments[0] if arguments else self.destination
                 self.stores_distances = name == b"STOREDIST"
@@ -120,7 +120,7 @@ class Search:
             case b"FROMMEMBER" if len(self.positions):
                 score = self.positions.get(arguments[0])
                 if score is None:
-                    raise CommandError("could not decode requested zset member")
+                    raise RefusedError("could not decode requested zset member")
                 self.centre = position_of(score)
             case b"BYRADIUS":
                 self._set_lengths(["radius"], arguments)
@@ -132,5 +132,5 @@ class Search:
             _number(arguments[n], f"need numeric {name}") for n, name in enumerate(names)
         ]
         if min(self.lengths) < 0:
-            raise CommandError(f"{' or '.join(reversed(names))} cannot be negative")
+            raise RefusedError(f"{' or '.join(reversed(names))} cannot be negative")
         self.unit_m = parse_unit_m(arguments[-1])

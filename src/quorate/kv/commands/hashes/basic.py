@@ -28,7 +28,7 @@ from quorate.kv.commands.strings.long_double import (
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -238,10 +238,10 @@ def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Rep
     old = fields.value_at(field, context.keyspace.clock.now_ms)
     try:
         total += 0 if old is None else parse_integer(old)
-    except CommandError:
-        raise CommandError("hash value is not an integer") from None
+    except RefusedError:
+        raise RefusedError("hash value is not an integer") from None
     if not fits_64_bits(total):
-        raise CommandError("increment or decrement would overflow")
+        raise RefusedError("increment or decrement would overflow")
     _store(context, key, fields, field, str(total).encode(), b"hincrby")
     return total
 
@@ -249,8 +249,8 @@ def hincrby(context: Context, key: bytes, field: bytes, increment: bytes) -> Rep
 def _parse_finite(text: bytes, *, if_infinite: str, if_invalid: str) -> Fraction:
     try:
         return parse_float(text)
-    except CommandError:
-        raise CommandError(if_infinite if is_infinity(text) else if_invalid) from None
+    except RefusedError:
+        raise RefusedError(if_infinite if is_infinity(text) else if_invalid) from None
 
 
 @_command(

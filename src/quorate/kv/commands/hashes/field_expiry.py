@@ -10,7 +10,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -39,9 +39,9 @@ def parse_fields(
     arguments: tuple[bytes, ...], wrong_number: str = "Number of fields must be a positive integer"
 ) -> tuple[bytes, ...]:
     if arguments[0].upper() != b"FIELDS":
-        raise CommandError("Mandatory argument FIELDS is missing or not at the right position")
+        raise RefusedError("Mandatory argument FIELDS is missing or not at the right position")
     if parse_at_least(arguments[1], 1, wrong_number) != len(arguments) - 2:
-        raise CommandError("The `numfields` parameter must match the number of arguments")
+        raise RefusedError("The `numfields` parameter must match the number of arguments")
     return arguments[2:]
 
 
@@ -129,9 +129,9 @@ def parse_deadline(context: Context, command: str, time: bytes, start_ms: int, u
     """Returns the deadline of fields that is this many units after `start_ms`."""
     deadline_ms = start_ms + parse_integer(time) * unit_ms
     if deadline_ms < start_ms:
-        raise CommandError("invalid expire time, must be >= 0")
+        raise RefusedError("invalid expire time, must be >= 0")
     if deadline_ms - origin_ms(context) > LATEST_FIELD_DEADLINE_MS:
-        raise CommandError(f"invalid expire time in '{command}' command")
+        raise RefusedError(f"invalid expire time in '{command}' command")
     return deadline_ms
 
 

@@ -22,7 +22,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
@@ -72,40 +72,40 @@ class _Call:
                 self._parse_flag(option, arguments[position])
                 position += 1
         if not self.items:
-            raise CommandError("missing FIELDS argument")
+            raise RefusedError("missing FIELDS argument")
         # Redis refuses the options of the other command last.
         if self.expiry == (b"PERSIST" if sets else b"KEEPTTL") or (
             self.field_condition and not sets
         ):
-            raise CommandError("unknown argument")
+            raise RefusedError("unknown argument")
 
     def _parse_items(self, arguments: tuple[bytes, ...], position: int) -> int:
         """Parses `numfields` and the items. Returns the position behind them."""
         if self.items:
-            raise CommandError("FIELDS keyword specified multiple times")
+            raise RefusedError("FIELDS keyword specified multiple times")
         start = position + 1
         if start >= len(arguments):
-            raise CommandError("wrong number of arguments")
+            raise RefusedError("wrong number of arguments")
         count = parse_at_least(arguments[position], 1, "invalid number of fields")
         if count > _GREATEST_NUMFIELDS:
-            raise CommandError("invalid number of fields")
+            raise RefusedError("invalid number of fields")
         end = start + (2 * count if self._sets else count)
         if end > len(arguments):
-            raise CommandError("wrong number of arguments")
+            raise RefusedError("wrong number of arguments")
         self.items = arguments[start:end]
         return end
 
     def _choose_expiry(self, option: bytes) -> None:
         if self.expiry:
             last = "KEEPTTL" if self._sets else "PERSIST"
-            raise CommandError(
+            raise RefusedError(
                 f"Only one of EX, PX, EXAT, PXAT or {last} arguments can be specified"
             )
         self.expiry = option
 
     def _parse_time(self, context: Context, arguments: tuple[bytes, ...], position: int) -> None:
         if position == len(arguments):
-            raise CommandError("missing expire time")
+            raise RefusedError("missing expire time")
         unit_ms, is_date = _TIMES[self.expiry]
         start_ms = origin_ms(context) if is_date else context.time_ms
         name = "hsetex" if self._sets else "hgetex"
@@ -116,14 +116,14 @@ class _Call:
             self._choose_expiry(option)
         elif option in {b"FNX", b"FXX"}:
             if self.field_condition:
-                raise CommandError("Only one of FXX or FNX arguments can be specified")
+                raise RefusedError("Only one of FXX or FNX arguments can be specified")
             self.field_condition = option
         elif self._sets and option in {b"NX", b"XX"}:
             if self.key_condition:
                 raise syntax_error()
             self.key_condition = option
         else:
-            raise CommandError(f"unknown argument: {printable(given)}")
+            raise RefusedError(f"unknown argument: {printable(given)}")
 
 
 def _take(context: Context, key: bytes, fields: Hash, names: tuple[bytes, ...]) -> Reply:

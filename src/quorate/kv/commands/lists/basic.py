@@ -8,7 +8,7 @@ from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.list_value import List
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
@@ -132,7 +132,7 @@ def rpop(context: Context, key: bytes, *count: bytes) -> Reply:
 def _pop(context: Context, key: bytes, count: tuple[bytes, ...], *, is_left: bool) -> Reply:
     if len(count) > 1:
         name = "lpop" if is_left else "rpop"
-        raise CommandError(f"wrong number of arguments for '{name}' command")
+        raise RefusedError(f"wrong number of arguments for '{name}' command")
     if count:
         popped = _pop_several(context, key, parse_count(count[0]), is_left=is_left)
         return NULL_ARRAY if popped is None else popped
@@ -248,10 +248,10 @@ def lindex(context: Context, key: bytes, index: bytes) -> Reply:
 def lset(context: Context, key: bytes, index: bytes, element: bytes) -> Reply:
     elements = context.collection(key, List)
     if not len(elements):
-        raise CommandError("no such key")
+        raise RefusedError("no such key")
     position = _reach(context, elements, index)
     if position is None:
-        raise CommandError("index out of range")
+        raise RefusedError("index out of range")
     length = checked_length(context, [element])
     if not context.keyspace.has_room_for(length):
         length -= len(elements.at(position))

@@ -13,7 +13,7 @@ from quorate.kv.commands.members import REPLY_STEPS, checked_length
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.list_value import List
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -93,7 +93,7 @@ def _parse_search(options: tuple[bytes, ...]) -> tuple[int, int | None, int]:
         if name == b"RANK":
             rank = parse_signed_count(value)
             if not rank:
-                raise CommandError(
+                raise RefusedError(
                     "RANK can't be zero: use 1 to start from the first match, 2 from the second "
                     "... or use negative to start from the end of the list"
                 )

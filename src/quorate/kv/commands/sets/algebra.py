@@ -18,7 +18,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.set_value import Set, in_reply_order
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -221,7 +221,7 @@ def _parse_limit(options: tuple[bytes, ...]) -> int:
 def sintercard(context: Context, numkeys: bytes, *arguments: bytes) -> Reply:
     count = parse_numkeys(numkeys)
     if count > len(arguments):
-        raise CommandError("Number of keys can't be greater than number of args")
+        raise RefusedError("Number of keys can't be greater than number of args")
     limit = _parse_limit(arguments[count:])
     sets = _sets(context, arguments[:count])
     numbers = sets.smallest_first()

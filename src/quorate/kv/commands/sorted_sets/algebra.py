@@ -23,7 +23,7 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.sorted_value import SortedSet, entries_in
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -74,7 +74,7 @@ class _Combination:
     ) -> None:
         count = parse_integer(arguments[0])
         if count < 1:
-            raise CommandError(f"at least 1 input key is needed for '{name}' command")
+            raise RefusedError(f"at least 1 input key is needed for '{name}' command")
         if count >= len(arguments):
             raise syntax_error()
         context.spend_always(len(arguments) * KEY_STEPS)
@@ -242,7 +242,7 @@ def _in_order(value: Keyed[Any]) -> Iterator[bytes]:
 def _parse_weight(text: bytes) -> float:
     weight = parse_double(text)
     if weight is None:
-        raise CommandError("weight value is not a float")
+        raise RefusedError("weight value is not a float")
     return weight
 
 

@@ -22,7 +22,7 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import release, string_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -106,7 +106,7 @@ def _parse_additions(
                 context.spend(len(text) // _PARSED_PER_STEP)
             score = parse_double(text)
             if score is None:
-                raise CommandError("value is not a valid float")
+                raise RefusedError("value is not a valid float")
             if len(member) > context.keyspace.max_value_bytes:
                 raise context.keyspace.too_long()
             scores.append(score)
@@ -116,11 +116,11 @@ def _parse_additions(
 
 def _check_options(options: int, *, pairs: int) -> None:
     if options & _NX and options & _XX:
-        raise CommandError("XX and NX options at the same time are not compatible")
+        raise RefusedError("XX and NX options at the same time are not compatible")
     if (options & (_NX | _GT | _LT)).bit_count() > 1:
-        raise CommandError("GT, LT, and/or NX options at the same time are not compatible")
+        raise RefusedError("GT, LT, and/or NX options at the same time are not compatible")
     if options & _INCR and pairs > 1:
-        raise CommandError("INCR option supports a single increment-element pair")
+        raise RefusedError("INCR option supports a single increment-element pair")
 
 
 def _is_allowed(options: int, old: float | None, score: float) -> bool:
@@ -139,7 +139,7 @@ def _increment(
     if not _is_allowed(options, old, score):
         return None
     if math.isnan(score):
-        raise CommandError("resulting score is not a number (NaN)")
+        raise RefusedError("resulting score is not a number (NaN)")
     if score != old:
         context.database.prepare_change(key, value)
         value.set(member, score)
@@ -226,7 +226,7 @@ def _rank(
 ) -> Reply:
     if len(options) > 1:
         name = "zrevrank" if is_reversed else "zrank"
-        raise CommandError(f"wrong number of arguments for '{name}' command")
+        raise RefusedError(f"wrong number of arguments for '{name}' command")
     if options and options[0].upper() != b"WITHSCORE":
         raise syntax_error()
     value = context.collection(key, SortedSet)

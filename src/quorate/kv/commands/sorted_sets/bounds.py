@@ -4,7 +4,7 @@ from typing import Final
 
 from quorate.kv.commands.sorted_sets.results import BYTES_PER_STEP, SEARCH_STEPS
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.parsing import index_range
 from quorate.kv.table.syntax import parse_integer
@@ -14,7 +14,7 @@ _PROBE_STEPS: Final = 3
 
 
 class Bounds:
-    """The two ends of a range. The constructors raise `CommandError` for an invalid argument."""
+    """The two ends of a range. The constructors raise `RefusedError` for an invalid argument."""
 
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:
         """Returns the first rank in the range and the first after it; equal if it is empty."""
@@ -56,7 +56,7 @@ def _parse_score(bound: bytes) -> float:
     text = bound.removeprefix(b"(")
     score = parse_double(text.lstrip(), may_saturate=True) if text else 0.0
     if score is None:
-        raise CommandError("min or max is not a float")
+        raise RefusedError("min or max is not a float")
     return score
 
 
@@ -66,7 +66,7 @@ class MemberBounds(Bounds):
     def __init__(self, low: bytes, high: bytes) -> None:
         for bound in (low, high):
             if bound[:1] not in {b"[", b"("} and bound not in {b"-", b"+"}:
-                raise CommandError("min or max not valid string range item")
+                raise RefusedError("min or max not valid string range item")
         self._low, self._high = low, high
 
     def find(self, context: Context, value: SortedSet) -> tuple[int, int]:

@@ -13,7 +13,7 @@ from quorate.kv.commands.sorted_sets.results import (
     store,
 )
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
@@ -72,7 +72,7 @@ class _Range:
     def _parse_bounds(self, first: bytes, last: bytes) -> Bounds:
         if self._by == _BY_RANK:
             if self._count != -1:
-                raise CommandError(
+                raise RefusedError(
                     "syntax error, LIMIT is only supported in combination with either BYSCORE or "
                     "BYLEX"
                 )
@@ -81,7 +81,7 @@ class _Range:
         if self._by == _BY_SCORE:
             return ScoreBounds(low, high)
         if self._has_scores:
-            raise CommandError("syntax error, WITHSCORES not supported in combination with BYLEX")
+            raise RefusedError("syntax error, WITHSCORES not supported in combination with BYLEX")
         return MemberBounds(low, high)
 
     def entries(self, context: Context, key: bytes, steps: int) -> list[bytes]:

@@ -7,7 +7,7 @@ from quorate.kv.data.database import Database
 from quorate.kv.data.types.streams.groups import MAX_NAME_BYTES, Group
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.context import Context
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import plain_number
@@ -23,8 +23,8 @@ _unusual_number: Final = re.compile(rb"\s*(?:\+?\d+|-0+)").fullmatch
 """What C's `strtoull` accepts beside plain digits."""
 
 
-def invalid_id() -> CommandError:
-    return CommandError("Invalid stream ID specified as stream command argument")
+def invalid_id() -> RefusedError:
+    return RefusedError("Invalid stream ID specified as stream command argument")
 
 
 def _parse_part(text: bytes) -> int:
@@ -66,7 +66,7 @@ def parse_start(argument: bytes) -> bytes:
         return parse_bound(argument)
     excluded = parse_id(argument[1:])
     if excluded == MAX_ID:
-        raise CommandError("invalid start ID for the interval")
+        raise RefusedError("invalid start ID for the interval")
     return next_id(excluded)
 
 
@@ -76,7 +76,7 @@ def parse_end(argument: bytes) -> bytes:
         return parse_bound(argument, MAX_ID_PART)
     excluded = parse_id(argument[1:], MAX_ID_PART)
     if excluded == MIN_ID:
-        raise CommandError("invalid end ID for the interval")
+        raise RefusedError("invalid end ID for the interval")
     return previous_id(excluded)
 
 
@@ -84,14 +84,14 @@ def parse_integer_or(argument: bytes, error: str) -> int:
     """Returns an integer. Any other argument is refused with the given text."""
     try:
         return parse_integer(argument)
-    except CommandError:
-        raise CommandError(error) from None
+    except RefusedError:
+        raise RefusedError(error) from None
 
 
 def check_name(name: bytes) -> None:
     """Refuses a name for a new group or consumer if it is too long."""
     if len(name) > MAX_NAME_BYTES:
-        raise CommandError(f"name exceeds maximum allowed size ({MAX_NAME_BYTES} bytes)")
+        raise RefusedError(f"name exceeds maximum allowed size ({MAX_NAME_BYTES} bytes)")
 
 
 def stream_of(database: Database, key: bytes) -> Stream | None:
@@ -118,14 +118,14 @@ def find_group(context: Context, key: bytes, name: bytes) -> tuple[Stream, Group
     return stream, group
 
 
-def no_key_or_group(key: bytes, name: bytes, more: str = "") -> CommandError:
+def no_key_or_group(key: bytes, name: bytes, more: str = "") -> RefusedError:
     text = f"No such key '{shown(key)}' or consumer group '{shown(name)}'{more}"
-    return CommandError(text, code="NOGROUP")
+    return RefusedError(text, code="NOGROUP")
 
 
-def no_group(key: bytes, name: bytes) -> CommandError:
+def no_group(key: bytes, name: bytes) -> RefusedError:
     text = f"No such consumer group '{shown(name)}' for key name '{shown(key)}'"
-    return CommandError(text, code="NOGROUP")
+    return RefusedError(text, code="NOGROUP")
 
 
 def shown(argument: bytes) -> str:

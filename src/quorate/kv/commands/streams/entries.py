@@ -16,7 +16,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.streams.blocks import BLOCK_ENTRIES, RECORD_BYTES
 from quorate.kv.data.types.streams.stream import Stream, Trimming
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import syntax_error
@@ -69,7 +69,7 @@ class _WriteOptions:
 
     def _parse_trimming(self, arguments: tuple[bytes, ...], *, is_by_length: bool) -> None:
         if self.trimming is not None:
-            raise CommandError(
+            raise RefusedError(
                 "syntax error, MAXLEN and MINID options at the same time are not compatible"
             )
         trimming = self.trimming = Trimming()
@@ -87,21 +87,21 @@ class _WriteOptions:
         """Gives the trimming its limit, and refuses options that do not fit together."""
         trimming, limit = self.trimming, self._limit
         if trimming is None and limit > 0:
-            raise CommandError(
+            raise RefusedError(
                 "syntax error, LIMIT cannot be used without specifying a trimming strategy"
             )
         if trimming is None and needs_trimming:
-            raise CommandError("syntax error, XTRIM must be called with a trimming strategy")
+            raise RefusedError("syntax error, XTRIM must be called with a trimming strategy")
         if trimming is not None and trimming.is_approximate:
             trimming.limit = DEFAULT_TRIM_LIMIT if limit < 0 else limit
         elif limit >= 0:
-            raise CommandError("syntax error, LIMIT cannot be used without the special ~ option")
+            raise RefusedError("syntax error, LIMIT cannot be used without the special ~ option")
 
 
 def _parse_size(argument: bytes, option: str) -> int:
     size = parse_integer(argument)
     if size < 0:
-        raise CommandError(f"The {option} argument must be >= 0.")
+        raise RefusedError(f"The {option} argument must be >= 0.")
     return size
 
 
@@ -115,7 +115,7 @@ def _parse_new_id(argument: bytes) -> tuple[bytes, bool]:
 def _choose_id(context: Context, last_id: bytes, given: bytes, *, is_partial: bool) -> bytes:
     """Returns the id of a new entry. `given` is empty for `*`."""
     if last_id == MAX_ID:
-        raise CommandError(
+        raise RefusedError(
             "The stream has exhausted the last possible ID, unable to add more items"
         )
     if not given:
@@ -125,7 +125,7 @@ def _choose_id(context: Context, last_id: bytes, given: bytes, *, is_partial: bo
         return given
     if is_partial and split_id(next_id(last_id))[0] == split_id(given)[0]:
         return next_id(last_id)
-    raise CommandError(
+    raise RefusedError(
         "The ID specified in XADD is equal or smaller than the target stream top item"
     )
 
@@ -146,9 +146,9 @@ def xadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     options.apply_limit(needs_trimming=False)
     fields = arguments[options.end + 1 :]
     if not fields or len(fields) % 2:
-        raise CommandError("wrong number of arguments for 'xadd' command")
+        raise RefusedError("wrong number of arguments for 'xadd' command")
     if given == MIN_ID and not is_partial:
-        raise CommandError("The ID specified in XADD must be greater than 0-0")
+        raise RefusedError("The ID specified in XADD must be greater than 0-0")
     stream = find_stream(context, key)
     if stream is None:
         if not options.may_create:
@@ -234,7 +234,7 @@ def xsetid(context: Context, key: bytes, argument: bytes, *options: bytes) -> Re
     entries_added, max_deleted_id = _parse_counters(options, last_id)
     stream = find_stream(context, key)
     if stream is None:
-        raise CommandError("no such key")
+        raise RefusedError("no such key")
     if last_id < stream.max_deleted_id:
         raise _smaller("ID", "current max_deleted_entry_id")
     if last_id < stream.top_id:
@@ -262,7 +262,7 @@ def _parse_counters(options: Sequence[bytes], last_id: bytes) -> tuple[int, byte
         if option == b"ENTRIESADDED":
             entries_added = parse_integer(options[position + 1])
             if entries_added < 0:
-                raise CommandError("entries_added must be positive")
+                raise RefusedError("entries_added must be positive")
         elif option == b"MAXDELETEDID":
             max_deleted_id = parse_id(options[position + 1])
             if last_id < max_deleted_id:
@@ -272,8 +272,8 @@ def _parse_counters(options: Sequence[bytes], last_id: bytes) -> tuple[int, byte
     return entries_added, max_deleted_id
 
 
-def _smaller(subject: str, other: str) -> CommandError:
-    return CommandError(f"The {subject} specified in XSETID is smaller than {other}")
+def _smaller(subject: str, other: str) -> RefusedError:
+    return RefusedError(f"The {subject} specified in XSETID is smaller than {other}")
 
 
 @_command("XLEN key", "readonly fast", "The number of entries in a stream.", keys="-")

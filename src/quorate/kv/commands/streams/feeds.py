@@ -13,7 +13,7 @@ from quorate.kv.data.feeds.feed import (
 )
 from quorate.kv.data.feeds.table import FeedTable
 from quorate.kv.data.types.streams.stream import Trimming
-from quorate.kv.errors import CommandError, out_of_memory, printable
+from quorate.kv.errors import RefusedError, out_of_memory, printable
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -65,7 +65,7 @@ def add(context: Context, stream: bytes, prefix: bytes, maxlen: bytes) -> Reply:
         _create(context, feed)
         return 1
     if old.prefix != prefix:
-        raise CommandError(
+        raise RefusedError(
             f"the feed '{printable(stream)}' has the prefix '{printable(old.prefix)}': choose "
             "another stream, or remove it with QUORATE.FEED DEL"
         )
@@ -76,15 +76,15 @@ def add(context: Context, stream: bytes, prefix: bytes, maxlen: bytes) -> Reply:
 
 def _check_names(stream: bytes, prefix: bytes) -> None:
     if not stream.startswith(STREAM_PREFIX):
-        raise CommandError(
+        raise RefusedError(
             f"the name of a feed's stream must begin with '{STREAM_PREFIX.decode()}'"
         )
     if prefix.startswith(INTERNAL_PREFIX):
-        raise CommandError(f"no feed reports the keys below '{INTERNAL_PREFIX.decode()}'")
+        raise RefusedError(f"no feed reports the keys below '{INTERNAL_PREFIX.decode()}'")
     if len(prefix) > MAX_PREFIX_BYTES:
-        raise CommandError(f"prefix exceeds maximum allowed size ({MAX_PREFIX_BYTES} bytes)")
+        raise RefusedError(f"prefix exceeds maximum allowed size ({MAX_PREFIX_BYTES} bytes)")
     if len(stream) > MAX_STREAM_NAME_BYTES:
-        raise CommandError(
+        raise RefusedError(
             f"the stream's name exceeds maximum allowed size ({MAX_STREAM_NAME_BYTES} bytes)"
         )
 
@@ -102,17 +102,17 @@ def _create(context: Context, feed: Feed) -> None:
         raise out_of_memory()
     for number, database in enumerate(keyspace.databases):
         if database.size_of(feed.stream) is not None:
-            raise CommandError(
+            raise RefusedError(
                 f"the key '{printable(feed.stream)}' exists in database {number}: delete it, or "
                 "choose another stream"
             )
     table = FeedTable([*_other_feeds(context, feed.stream), feed])
     if len(table.by_stream) > MAX_FEEDS:
-        raise CommandError(
+        raise RefusedError(
             f"there are {MAX_FEEDS} feeds already: let readers share a shorter prefix"
         )
     if table.most_per_key > MAX_FEEDS_PER_KEY:
-        raise CommandError(
+        raise RefusedError(
             f"more than {MAX_FEEDS_PER_KEY} feeds would cover one key: let readers share a feed"
         )
     context.check_growth(_NEW_STREAM_BYTES + len(feed.stream))
@@ -158,7 +158,7 @@ def _positions(context: Context, feed: Feed) -> list[Reply]:
 def position(context: Context, stream: bytes) -> Reply:
     feed = context.keyspace.feeds.table.by_stream.get(stream)
     if feed is None:
-        raise CommandError(
+        raise RefusedError(
             f"no feed has the stream '{printable(stream)}': add it with QUORATE.FEED ADD",
             code="NOFEED",
         )

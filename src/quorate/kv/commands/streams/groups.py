@@ -15,7 +15,7 @@ from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.streams.groups import UNKNOWN_COUNT, Group
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import WRITE
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -59,14 +59,14 @@ def _parse_options(options: Sequence[bytes], subcommand: bytes) -> tuple[bool, i
             raise _XGROUP.refusal(SURPLUS, subcommand)
         entries_read = parse_integer(value)
         if entries_read < UNKNOWN_COUNT:
-            raise CommandError("value for ENTRIESREAD must be positive or -1")
+            raise RefusedError("value for ENTRIESREAD must be positive or -1")
     return may_create, entries_read
 
 
 def _existing_stream(context: Context, key: bytes) -> Stream:
     stream = find_stream(context, key)
     if stream is None:
-        raise CommandError(
+        raise RefusedError(
             "The XGROUP subcommand requires the key to exist. Note that for CREATE you may want "
             "to use the MKSTREAM option to create an empty stream automatically."
         )
@@ -97,7 +97,7 @@ def create(context: Context, key: bytes, name: bytes, argument: bytes, *options:
         raise _XGROUP.refusal(SURPLUS, b"CREATE")
     last_id = stream.last_id if argument == b"$" else parse_id(argument)
     if stream.has_group(name):
-        raise CommandError("Consumer Group name already exists", code="BUSYGROUP")
+        raise RefusedError("Consumer Group name already exists", code="BUSYGROUP")
     check_name(name)
     context.check_growth(_GROUP_BYTES + len(name))
     context.database.prepare_change(key, stream)

@@ -7,7 +7,7 @@ from quorate.kv.commands.streams.progress import lag_of
 from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.types.streams.groups import NEVER_ACTIVE, UNKNOWN_COUNT, Group, GroupConsumer
 from quorate.kv.data.types.streams.stream import Entry, Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -40,7 +40,7 @@ def xinfo(context: Context, *arguments: bytes) -> Reply:
 def _existing_stream(context: Context, key: bytes) -> Stream:
     stream = find_stream(context, key)
     if stream is None:
-        raise CommandError("no such key")
+        raise RefusedError("no such key")
     return stream
 
 

@@ -25,7 +25,7 @@ from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.kv.table.parsing import parse_at_least, syntax_error
@@ -225,7 +225,7 @@ def xclaim(context: Context, key: bytes, name: bytes, consumer: bytes, *argument
         context.spend(ID_STEPS)
         try:
             ids.append(parse_id(argument))
-        except CommandError:
+        except RefusedError:
             break
     _parse_claim_options(context, claim, arguments[1 + len(ids) :])
     for entry_id in ids:
@@ -249,7 +249,7 @@ def _parse_claim_options(context: Context, claim: _Claim, options: Sequence[byte
         else:
             value = next(rest, None)
             if value is None or option not in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID"):
-                raise CommandError(f"Unrecognized XCLAIM option '{shown(argument)}'")
+                raise RefusedError(f"Unrecognized XCLAIM option '{shown(argument)}'")
             if option == b"LASTID":
                 claim.last_id = parse_id(value)
                 continue
@@ -305,5 +305,5 @@ def _parse_autoclaim_options(claim: _Claim, options: Sequence[bytes]) -> int:
             raise syntax_error()
         count = parse_at_least(value, 1, error)
         if count > _MOST_CLAIMED:
-            raise CommandError(error)
+            raise RefusedError(error)
     return count

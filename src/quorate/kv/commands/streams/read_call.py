@@ -12,7 +12,7 @@ from quorate.kv.commands.streams.arguments import (
 )
 from quorate.kv.data.database import Database
 from quorate.kv.data.types.streams.stream import Stream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ, UsedKeys
 from quorate.kv.table.parsing import parse_timeout_ms, syntax_error
 from quorate.kv.table.syntax import as_keyword, parse_integer
@@ -41,7 +41,7 @@ class StreamRead:
         ids: one for each of the `keys`, as they were sent. They are the last arguments.
 
     Raises:
-        CommandError: the call is wrong.
+        RefusedError: the call is wrong.
     """
 
     def __init__(
@@ -63,12 +63,12 @@ class StreamRead:
         words = len(arguments) - position - 1
         streams = words // 2
         if words % 2:
-            raise CommandError(
+            raise RefusedError(
                 f"Unbalanced '{self._name}' list of streams: for each stream key an ID or "
                 f"'{'>' if is_of_group else '$'}' must be specified."
             )
         if is_of_group and not self._has_group:
-            raise CommandError("Missing GROUP option for XREADGROUP")
+            raise RefusedError("Missing GROUP option for XREADGROUP")
         self.keys = arguments[position + 1 : -streams]
         self.ids = arguments[-streams:]
 
@@ -106,16 +106,16 @@ class StreamRead:
 
     def _parse_block(self, argument: bytes, date_ms: int, *, is_scripted: bool) -> None:
         if is_scripted:
-            raise CommandError(
+            raise RefusedError(
                 f"{self._name} command is not allowed with BLOCK option from scripts"
             )
         self.block_ms = timeout_ms = parse_timeout_ms(argument)
         if not fits_64_bits(date_ms + timeout_ms):
-            raise CommandError("timeout is out of range")
+            raise RefusedError("timeout is out of range")
 
     def _require_group(self, option: bytes) -> None:
         if not self.is_of_group:
-            raise CommandError(
+            raise RefusedError(
                 f"The {option.decode()} option is only supported by XREADGROUP. "
                 "You called XREAD instead."
             )
@@ -124,7 +124,7 @@ class StreamRead:
         """Returns the stream of one of the keys, and the id after which it is read.
 
         Raises:
-            CommandError: the key has another type or lacks the group, or the id is wrong.
+            RefusedError: the key has another type or lacks the group, or the id is wrong.
         """
         key, argument = self.keys[position], self.ids[position]
         stream = stream_of(database, key)
@@ -132,7 +132,7 @@ class StreamRead:
             raise no_key_or_group(key, self.group, " in XREADGROUP with GROUP option")
         if argument == b"$":
             if self.is_of_group:
-                raise CommandError(
+                raise RefusedError(
                     "The $ ID is meaningless in the context of XREADGROUP: you want to read the "
                     "history of this consumer by specifying a proper ID, or use the > ID to get "
                     "new messages. The $ ID would just return an empty result set."
@@ -141,7 +141,7 @@ class StreamRead:
         if argument != b">":
             return stream, parse_id(argument)
         if not self.is_of_group:
-            raise CommandError(
+            raise RefusedError(
                 "The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
                 "<consumer> option."
             )
@@ -152,7 +152,7 @@ def keys_of_read(arguments: list[bytes]) -> UsedKeys:
     """Returns the keys of a call. As in Redis, reading is enough for `XREADGROUP` too."""
     try:
         keys = StreamRead(arguments[1:], is_of_group=as_keyword(arguments[0]) == b"XREADGROUP").keys
-    except CommandError:  # Redis checks permissions first, on the keys that it guesses
+    except RefusedError:  # Redis checks permissions first, on the keys that it guesses
         words = [word[:8].upper() for word in arguments[:_MOST_OPTION_WORDS]]
         first = words.index(b"STREAMS") + 1 if b"STREAMS" in words else len(arguments)
         keys = arguments[first : (first + len(arguments)) // 2]

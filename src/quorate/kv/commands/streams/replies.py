@@ -20,7 +20,7 @@ _FIELD_BYTES: Final = 16
 class ReplyMeter:
     """Counts the work and the size of one reply while it grows, before anything has changed.
 
-    Its methods raise `CommandError` at the ceiling on work or at the limit on replies.
+    Its methods raise `RefusedError` at the ceiling on work or at the limit on replies.
     """
 
     __slots__ = ("_context", "_size")

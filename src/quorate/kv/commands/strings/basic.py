@@ -8,7 +8,7 @@ from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISO
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
 from quorate.kv.data.values import Growing, String, wrong_type
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
@@ -237,7 +237,7 @@ def deadline_of(context: Context, options: Options, command: str) -> int | None:
     """Returns the deadline that the options of a command set; None if they set none.
 
     Raises:
-        CommandError: the time is not positive, or too far away.
+        RefusedError: the time is not positive, or too far away.
     """
     for name, time in options.items():
         if name in _EXPIRY_OPTIONS:
@@ -245,7 +245,7 @@ def deadline_of(context: Context, options: Options, command: str) -> int | None:
             unit_ms, is_date = _EXPIRY_OPTIONS[name]
             time_ms = time * unit_ms + (0 if is_date else context.time_ms)
             if time <= 0 or not fits_64_bits(time_ms):
-                raise CommandError(f"invalid expire time in '{command}' command")
+                raise RefusedError(f"invalid expire time in '{command}' command")
             return context.keyspace.clock.time_of(time_ms) if is_date else time_ms
     return None
 
@@ -456,7 +456,7 @@ def substr(context: Context, key: bytes, start: int, end: int) -> Reply:
 def setrange(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
     start = parse_integer(offset)
     if start < 0:
-        raise CommandError("offset is out of range")
+        raise RefusedError("offset is out of range")
     old = string_in(context, key)
     if not value:
         return len(old or b"")

@@ -7,7 +7,7 @@ import msgspec
 from quorate.kv.commands.strings.basic import lengthened, string_in
 from quorate.kv.commands.strings.bits import parse_offset
 from quorate.kv.data.events.notifier import EventClass
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.old_levels import caps
 from quorate.kv.parts import release
 from quorate.kv.table.access import READ, WRITE, UsedKeys
@@ -87,11 +87,11 @@ class _Operation(msgspec.Struct, frozen=True, gc=False):
 def _field(context: Context, type_: bytes, offset: bytes) -> _Field:
     try:
         bits = parse_integer(type_[1:])
-    except CommandError:
+    except RefusedError:
         bits = 0
     is_signed = type_[:1] == b"i"
     if type_[:1] not in {b"i", b"u"} or not 0 < bits <= 63 + is_signed:
-        raise CommandError(_WRONG_TYPE)
+        raise RefusedError(_WRONG_TYPE)
     unit = bits if offset.startswith(b"#") else 1
     start = unit * parse_offset(context, offset.removeprefix(b"#"), unit)
     return _Field(start, bits, -(1 << bits - 1) if is_signed else 0)
@@ -115,7 +115,7 @@ def _parse(context: Context, arguments: tuple[bytes, ...]) -> Iterator[_Operatio
         if name == b"OVERFLOW":
             overflow = operands[0].upper()
             if overflow not in _OVERFLOWS:
-                raise CommandError("Invalid OVERFLOW type specified")
+                raise RefusedError("Invalid OVERFLOW type specified")
             continue
         field = _field(context, operands[0], operands[1])
         number = parse_integer(operands[2]) if length == _LENGTHS[b"SET"] else 0
@@ -194,6 +194,6 @@ def bitfield(context: Context, key: bytes, *arguments: bytes) -> Reply:
 def bitfield_ro(context: Context, key: bytes, *arguments: bytes) -> Reply:
     operations = _operations(context, arguments)
     if any(each.name != b"GET" for each in _each(operations)):
-        raise CommandError("BITFIELD_RO only supports the GET subcommand")
+        raise RefusedError("BITFIELD_RO only supports the GET subcommand")
     value = string_in(context, key) or b""
     return [each.field.read(value) for each in _each(operations)]

@@ -13,7 +13,7 @@ from quorate.kv.commands.strings.basic import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.long_strings import joined
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context
@@ -47,10 +47,10 @@ def parse_offset(context: Context, offset: bytes, unit: int = 1) -> int:
     """Returns the number of a bit, or of a group of `unit` bits, that a string can have."""
     try:
         number = parse_integer(offset)
-    except CommandError:
+    except RefusedError:
         number = -1
     if not 0 <= unit * number < 8 * context.keyspace.max_value_bytes:
-        raise CommandError("bit offset is not an integer or out of range")
+        raise RefusedError("bit offset is not an integer or out of range")
     return number
 
 
@@ -77,7 +77,7 @@ def getbit(context: Context, key: bytes, offset: bytes) -> Reply:
 def setbit(context: Context, key: bytes, offset: bytes, value: bytes) -> Reply:
     position, mask = _byte_and_mask(context, offset)
     if value not in {b"0", b"1"}:
-        raise CommandError("bit is not an integer or out of range")
+        raise RefusedError("bit is not an integer or out of range")
     before = string_in(context, key)
     grows = position >= len(before or b"")
     string = lengthened(context, key, before, position + 1, [(position, position + 1)])
@@ -155,7 +155,7 @@ def bitcount(context: Context, key: bytes, *arguments: bytes) -> Reply:
 )
 def bitpos(context: Context, key: bytes, bit: bytes, *arguments: bytes) -> Reply:
     if parse_integer(bit) not in {0, 1}:
-        raise CommandError("The bit argument must be 1 or 0.")
+        raise RefusedError("The bit argument must be 1 or 0.")
     value = string_in(context, key)
     if value is None:
         return -1 if bit == b"1" else 0
@@ -191,7 +191,7 @@ def bitop(context: Context, operation: bytes, destination: bytes, *keys: bytes) 
     if name not in _OPERATIONS and name != b"NOT":
         raise syntax_error()
     if name == b"NOT" and len(keys) > 1:
-        raise CommandError("BITOP NOT must be called with a single source key.")
+        raise RefusedError("BITOP NOT must be called with a single source key.")
     strings = strings_in(context, keys, is_strict=True)
     values = [string for part in in_parts(strings) for string in part if string]
     length = max(max(map(len, part), default=0) for part in in_parts(values))

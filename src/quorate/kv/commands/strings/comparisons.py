@@ -5,7 +5,7 @@ from typing import Final
 from xxhash import xxh3_64_hexdigest
 
 from quorate.kv.data.values import String
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.work import COPIED_PER_STEP
 
@@ -30,5 +30,5 @@ def is_met(context: Context, comparison: str, operand: bytes, value: String | No
     if not comparison.startswith("IFD"):
         return (value == operand) == wants_equal
     if len(operand) != _DIGEST_LENGTH:
-        raise CommandError(f"must be exactly {_DIGEST_LENGTH} hexadecimal characters")
+        raise RefusedError(f"must be exactly {_DIGEST_LENGTH} hexadecimal characters")
     return (digest_of(context, value) == operand.lower()) == wants_equal

@@ -20,7 +20,7 @@ from quorate.kv.commands.strings.comparisons import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
@@ -58,17 +58,17 @@ def digest(context: Context, key: bytes) -> Reply:
 )
 def delex(context: Context, key: bytes, *condition: bytes) -> Reply:
     if len(condition) not in {0, 2}:
-        raise CommandError("wrong number of arguments for 'delex' command")
+        raise RefusedError("wrong number of arguments for 'delex' command")
     if not condition:
         return int(context.delete(key))
     value = context.database.get(key)
     if value is None:
         return 0
     if not isinstance(value, String):
-        raise CommandError("Key should be of string type if conditions are specified")
+        raise RefusedError("Key should be of string type if conditions are specified")
     comparison = condition[0][:6].upper().decode("latin-1")
     if comparison not in COMPARISONS:
-        raise CommandError("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+        raise RefusedError("Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
     return int(is_met(context, comparison, condition[1], value) and context.delete(key))
 
 
@@ -85,16 +85,16 @@ def delifeq(context: Context, key: bytes, value: bytes) -> Reply:
 def _count_pairs(numkeys: bytes, following: int) -> int:
     count = parse_at_least(numkeys, 1, "invalid numkeys value")
     if count > _GREATEST_NUMKEYS:
-        raise CommandError("invalid numkeys value")
+        raise RefusedError("invalid numkeys value")
     if 2 * count > following:
-        raise CommandError("wrong number of key-value pairs")
+        raise RefusedError("wrong number of key-value pairs")
     return count
 
 
 def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
     try:
         end = 2 + 2 * _count_pairs(arguments[1], len(arguments) - 2)
-    except CommandError:
+    except RefusedError:
         return []  # the command refuses the call before it touches a key
     return [(key, WRITE) for part in in_parts(arguments[2:end:2]) for key in part]
 

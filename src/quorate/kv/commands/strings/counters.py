@@ -13,7 +13,7 @@ from quorate.kv.commands.strings.long_double import (
 )
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.values import String
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.syntax import parse_integer
@@ -39,7 +39,7 @@ def _add(context: Context, key: bytes, increment: int) -> int:
     old = string_in(context, key)
     total = (0 if old is None else parse_integer(_beginning(old, _LONGEST_INTEGER))) + increment
     if not fits_64_bits(total):
-        raise CommandError("increment or decrement would overflow")
+        raise RefusedError("increment or decrement would overflow")
     if old is None:
         check_room(context, key, _LONGEST_INTEGER)
     database.set(key, _DECIMAL % total, None if old is None else database.deadline(key))
@@ -89,7 +89,7 @@ def incrby(context: Context, key: bytes, increment: int) -> Reply:
 )
 def decrby(context: Context, key: bytes, decrement: int) -> Reply:
     if decrement < -MAX_INTEGER:
-        raise CommandError("decrement would overflow")
+        raise RefusedError("decrement would overflow")
     return _add(context, key, -decrement)
 
 
@@ -109,7 +109,7 @@ def incrbyfloat(context: Context, key: bytes, number: bytes) -> Reply:
         for text in (before, number):
             if not is_infinity(text):
                 parse_float(text)  # an invalid number is reported first
-        raise CommandError(NOT_FINITE)
+        raise RefusedError(NOT_FINITE)
     total = format_float(add(parse_float(before), parse_float(number)))
     check_room(context, key, len(total))
     database.set(key, total, None if old is None else database.deadline(key))

@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Final
 
 from quorate.kv.commands.strings.hyperloglog_estimate import REGISTERS
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 
 _MAGIC: Final = b"HYLL"
 _FORM: Final = 4
@@ -55,8 +55,8 @@ _TO_BASE64: Final = bytes.maketrans(bytes(range(64)), _BASE64)
 _SPARSE_RANKS: Final = bytes(range(_MAX_SPARSE_RANK + 1))
 
 
-def _corrupted() -> CommandError:
-    return CommandError("Corrupted HLL object detected", code="INVALIDOBJ")
+def _corrupted() -> RefusedError:
+    return RefusedError("Corrupted HLL object detected", code="INVALIDOBJ")
 
 
 def check_header(string: bytes | bytearray) -> None:
@@ -67,7 +67,7 @@ def check_header(string: bytes | bytearray) -> None:
         or string[_FORM] > _SPARSE
         or (is_dense(string) and len(string) != DENSE_BYTES)
     ):
-        raise CommandError("Key is not a valid HyperLogLog string value.", code="WRONGTYPE")
+        raise RefusedError("Key is not a valid HyperLogLog string value.", code="WRONGTYPE")
     if len(string) > _HEADER_BYTES + 2 * REGISTERS:
         raise _corrupted()
 

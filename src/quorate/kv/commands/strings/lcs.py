@@ -9,7 +9,7 @@ for each byte of the other string.
 from collections.abc import Iterator
 
 from quorate.kv.data.values import String
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.long_strings import frozen
 from quorate.kv.old_levels import caps
 from quorate.kv.table.context import Context
@@ -67,7 +67,7 @@ def _pay(context: Context, one: int, other: int) -> None:
     """Counts the work for strings of these lengths, or refuses them."""
     caps.check_lcs(context, one, other)
     if one * other > _MAX_CELLS:
-        raise CommandError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
+        raise RefusedError(f"LCS takes strings with a product of both lengths up to {_MAX_CELLS}")
     letter_steps = min(256, one, other) * (_LETTER_STEPS + other // _TRANSLATED_PER_STEP)
     context.spend(_BYTE_STEPS * (one + other) + one * other // _CELLS_PER_STEP + letter_steps)
 
@@ -106,10 +106,10 @@ def lcs(context: Context, key1: bytes, key2: bytes) -> Reply:
     values = [context.database.get(key) or b"" for key in (key1, key2)]
     strings = [value for value in values if isinstance(value, String)]
     if len(strings) < len(values):
-        raise CommandError("The specified keys must contain string values")
+        raise RefusedError("The specified keys must contain string values")
     options = context.options
     if "LEN" in options and "IDX" in options:
-        raise CommandError("If you want both the length and indexes, please just use IDX.")
+        raise RefusedError("If you want both the length and indexes, please just use IDX.")
     if not all(strings):
         strings = [b"", b""]
     _pay(context, *map(len, strings))

@@ -8,7 +8,7 @@ must be the same everywhere.
 import re
 from fractions import Fraction
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 
 _SIGNIFICANT_BITS = 64
 _DECIMALS = 17
@@ -28,13 +28,13 @@ def parse_float(text: bytes) -> Fraction:
     """Returns the nearest number that a `long double` can be.
 
     Raises:
-        CommandError: the text is no finite decimal number.
+        RefusedError: the text is no finite decimal number.
     """
     if len(text) <= LONGEST_FLOAT and _is_decimal(text):
         number = _rounded(Fraction(text.decode()))
         if abs(number) < _LARGEST:
             return number
-    raise CommandError("value is not a valid float")
+    raise RefusedError("value is not a valid float")
 
 
 def is_infinity(text: bytes) -> bool:
@@ -46,11 +46,11 @@ def add(one: Fraction, other: Fraction) -> Fraction:
     """Returns the sum as a `long double`.
 
     Raises:
-        CommandError: it is too large.
+        RefusedError: it is too large.
     """
     total = _rounded(one + other)
     if abs(total) >= _LARGEST:
-        raise CommandError(NOT_FINITE)
+        raise RefusedError(NOT_FINITE)
     return total
 
 

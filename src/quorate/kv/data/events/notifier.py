@@ -13,7 +13,7 @@ from typing import Final, Protocol
 from quorate.kv.data.events.publisher import Publisher
 from quorate.kv.data.events.records import MessagesDropped
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.work import ENTRY_STEPS
 
 
@@ -63,9 +63,9 @@ def parse_classes(text: bytes) -> int:
     """Parses a value of `notify-keyspace-events`."""
     letters = set(text.decode("latin-1"))
     if not letters <= {"m", *_LETTERS}:
-        raise CommandError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+        raise RefusedError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
     if "m" in letters:
-        raise CommandError("the class 'm' is not supported: reads do not pass through the log")
+        raise RefusedError("the class 'm' is not supported: reads do not pass through the log")
     classes = 0
     for letter in letters:
         classes |= _LETTERS[letter]

@@ -6,7 +6,7 @@ continues across leader changes. If no node remembers one after a restart, the n
 
 from collections.abc import Sequence
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
 from quorate.node.cluster.orders import not_leader_error
 from quorate.protocol.levels import Since
@@ -58,17 +58,17 @@ class Schedule:
         """Begins a round for an operator, and returns its index.
 
         Raises:
-            CommandError: a round is impossible, or has to wait.
+            RefusedError: a round is impossible, or has to wait.
         """
         raft = self._raft
         if not raft.is_leader:
             raise not_leader_error(leader_address)
         if len(raft.configuration.members) == 1:
-            raise CommandError("the cluster has one member, so there is nothing to compare")
+            raise RefusedError("the cluster has one member, so there is nothing to compare")
         if self._is_busy(rounds, now):
-            raise CommandError("a comparison or a change of leader is under way", code="TRYAGAIN")
+            raise RefusedError("a comparison or a change of leader is under way", code="TRYAGAIN")
         if self._replica.state.level < Since.COMPARISON:
-            raise CommandError(
+            raise RefusedError(
                 f"comparing contents needs level {Since.COMPARISON}, and this cluster has an "
                 "earlier one: see `quorate upgrade`"
             )

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from quorate.kv.acl.users import User
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import RelayedCommand
@@ -53,7 +53,7 @@ def date(context: NodeContext) -> Reply:
     overview = context.node.overview
     order = overview.stamps.checked(context.arguments)
     if len(order) != 3 or order[1].upper() not in {b"CORRECT", b"ADVANCE"}:
-        raise CommandError("syntax error")
+        raise RefusedError("syntax error")
     is_corrected = context.node.level.dates.correct(
         parse_integer(order[2]),
         context.now,
@@ -74,7 +74,7 @@ def date(context: NodeContext) -> Reply:
 def level(context: NodeContext) -> Reply:
     node = context.node
     if len(node.overview.stamps.checked(context.arguments)) != 2:
-        raise CommandError("wrong number of arguments for 'quorate.level' command")
+        raise RefusedError("wrong number of arguments for 'quorate.level' command")
     is_raised = node.level.raise_to_latest(context.now, leader_address=node.overview.leader_address)
     return OK if is_raised else SimpleString("The cluster has the latest level")
 
@@ -97,7 +97,7 @@ def ask(context: NodeContext, member: bytes, *call: bytes) -> RelayedCommand:
     number = parse_number(member, "member", least=1)
     command = context.parser.find_checked([*call])
     if Trait.RELAYED not in command.traits:
-        raise CommandError(  # the text is released, and so names only the commands of 0.2.0
+        raise RefusedError(  # the text is released, and so names only the commands of 0.2.0
             "only QUORATE.LEVEL, QUORATE.MEMBER and QUORATE.STATUS are passed on, not "
             f"'{printable(call[0])}'"
         )
@@ -138,7 +138,7 @@ def member_(context: NodeContext, *arguments: bytes) -> Reply:
     try:
         return _MEMBER.execute(context, order)
     except ConfigurationError as error:
-        raise CommandError(str(error)) from error
+        raise RefusedError(str(error)) from error
 
 
 @_MEMBER.define(
@@ -150,7 +150,7 @@ def add(
 ) -> Reply:
     is_learner = _has_option(options, b"LEARNER")
     if not data_id or len(data_id) > _MAX_TEXT_BYTES or not data_id.isascii():
-        raise CommandError(f"bad data id '{printable(data_id)}': see `quorate status` of the node")
+        raise RefusedError(f"bad data id '{printable(data_id)}': see `quorate status` of the node")
     member = Member(_node_id(node), _address(peer), _address(client), data_id.decode())
     context.node.members.add(member, context.now, promote=not is_learner)
     return OK
@@ -182,7 +182,7 @@ def address(context: NodeContext, node: bytes, peer: bytes, client: bytes) -> Re
 @_MEMBER.define("TRANSFER [id]", "Hand the leadership to a member; by default to the best one.")
 def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     if len(nodes) > 1:
-        raise CommandError(_MEMBER_SYNTAX)
+        raise RefusedError(_MEMBER_SYNTAX)
     context.node.members.transfer(_node_id(nodes[0]) if nodes else None, context.now)
     return OK
 
@@ -200,13 +200,13 @@ def heal(context: NodeContext, data_id: bytes) -> Reply:
 def _has_option(options: Sequence[bytes], name: bytes) -> bool:
     """Whether the only option that a subcommand has is given."""
     if [option.upper() for option in options] not in ([], [name]):
-        raise CommandError(_MEMBER_SYNTAX)
+        raise RefusedError(_MEMBER_SYNTAX)
     return bool(options)
 
 
 def _node_id(argument: bytes) -> NodeId:
     if not argument.isdigit() or len(argument) > 10 or not 1 <= int(argument) <= MAX_NODE_ID:
-        raise CommandError(f"'{printable(argument)}' is not the id of a node")
+        raise RefusedError(f"'{printable(argument)}' is not the id of a node")
     return NodeId(int(argument))
 
 
@@ -215,5 +215,5 @@ def _address(argument: bytes) -> str:
     try:
         check_advertised_address(text)
     except ValueError as error:
-        raise CommandError(str(error)) from error
+        raise RefusedError(str(error)) from error
     return text

@@ -3,7 +3,7 @@
 from functools import partial
 
 from quorate.kv.acl.users import User
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.commands.context import NodeContext
@@ -51,7 +51,7 @@ def _begin_after_read(context: NodeContext, _result: Reply) -> Reply:
     command = context.parser.find(arguments)
     try:
         context.gateway.authorizer.check(connection, command, arguments, context.now)
-    except CommandError as error:
+    except RefusedError as error:
         return ErrorReply(error.code, error.text)
     return context.gateway.backups.begin(connection)
 

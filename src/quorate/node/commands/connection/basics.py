@@ -3,7 +3,7 @@
 from typing import Final
 
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.commands.connection.subscriptions import ping_as_subscriber
 from quorate.node.commands.context import NodeContext
@@ -23,7 +23,7 @@ _PONG: Final = SimpleString("PONG")
 )
 def ping(context: NodeContext, *message: bytes) -> CommandResult:
     if len(message) > 1:
-        raise CommandError("wrong number of arguments for 'ping' command")
+        raise RefusedError("wrong number of arguments for 'ping' command")
     reply: Reply = message[0] if message else _PONG
     if context.is_queued:
         return reply
@@ -46,11 +46,11 @@ def echo(_: NodeContext, message: bytes) -> Reply:
 def select(context: NodeContext, index: bytes) -> Reply:
     """An unknown database leaves none selected: the next commands are not for the previous one."""
     if not matches_integer(index):
-        raise CommandError("value is not an integer or out of range")
+        raise RefusedError("value is not an integer or out of range")
     exists = 0 <= int(index) < databases_at(context.level)
     context.state.database = int(index) if exists else None
     if not exists:
-        raise CommandError("DB index is out of range")
+        raise RefusedError("DB index is out of range")
     return OK
 
 

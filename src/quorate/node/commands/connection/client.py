@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.connection import tracking
@@ -53,7 +53,7 @@ def info(context: NodeContext) -> Reply:
 @_CLIENT.define("KILL <ip:port>", "Kill the connection made from <ip:port>.", flags=_ADMIN)
 def kill_one(context: NodeContext, address: bytes) -> Reply:
     if not _kill(context, partial(_has_address, 0, address)):
-        raise CommandError("No such client")
+        raise RefusedError("No such client")
     return OK
 
 
@@ -67,7 +67,7 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
     tests: list[Callable[[Connection], bool]] = []
     skips_itself = True
     if len(options) % 2:
-        raise CommandError("syntax error")
+        raise RefusedError("syntax error")
     for name, value in zip(options[::2], options[1::2], strict=True):
         match name.upper():
             case b"ID":
@@ -79,11 +79,11 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
             case b"USER" if value in context.node.logins.known.users.by_name:
                 tests.append(partial(_has_user, value))
             case b"USER":
-                raise CommandError(f"No such user '{printable(value)}'")
+                raise RefusedError(f"No such user '{printable(value)}'")
             case b"SKIPME" if value.upper() in {b"YES", b"NO"}:
                 skips_itself = value.upper() == b"YES"
             case _:
-                raise CommandError("syntax error")
+                raise RefusedError("syntax error")
     if skips_itself:
         tests.append(lambda other: other is not context.connection)
     return _kill(context, lambda other: all(test(other) for test in tests))
@@ -106,7 +106,7 @@ def list_(context: NodeContext, *options: bytes) -> Reply:
             numbers = dict.fromkeys(map(_id, ids))
             listed = [connections[number] for number in numbers if number in connections]
         case _:
-            raise CommandError("syntax error")
+            raise RefusedError("syntax error")
     return "".join(describe_client(each, context.now) + "\n" for each in listed)
 
 
@@ -127,7 +127,7 @@ def reply(context: NodeContext, mode: bytes) -> Reply:
         case b"SKIP":
             pass
         case _:
-            raise CommandError("syntax error")
+            raise RefusedError("syntax error")
     return OK
 
 
@@ -139,7 +139,7 @@ def setinfo(context: NodeContext, option: bytes, value: bytes) -> Reply:
         case b"LIB-VER":
             context.state.library_version = printable_name(value, printable(option))
         case _:
-            raise CommandError(f"Unrecognized option '{printable(option)}'")
+            raise RefusedError(f"Unrecognized option '{printable(option)}'")
     return OK
 
 
@@ -167,7 +167,7 @@ def no_evict(_: NodeContext, mode: bytes) -> Reply:
 
 def _parse_switch(mode: bytes) -> bool:
     if mode.upper() not in {b"ON", b"OFF"}:
-        raise CommandError("syntax error")
+        raise RefusedError("syntax error")
     return mode.upper() == b"ON"
 
 
@@ -184,7 +184,7 @@ def unblock(context: NodeContext, client_id: bytes, *options: bytes) -> Reply:
         raise _CLIENT.refusal(SURPLUS, context.arguments[1])
     reason = options[0].upper() if options else b"TIMEOUT"
     if reason not in {b"TIMEOUT", b"ERROR"}:
-        raise CommandError("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
+        raise RefusedError("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     with_error = reason == b"ERROR"
     return int(context.gateway.blocked.unblock(parse_integer(client_id), with_error=with_error))
 
@@ -221,11 +221,11 @@ def _has_address(side: int, address: bytes, connection: Connection) -> bool:
 
 def _type(argument: bytes) -> bytes:
     if argument.lower() not in _TYPES:
-        raise CommandError(f"Unknown client type '{printable(argument)}'")
+        raise RefusedError(f"Unknown client type '{printable(argument)}'")
     return argument.lower()
 
 
 def _id(argument: bytes) -> int:
     if not argument.isdigit() or len(argument) > 19 or not int(argument):
-        raise CommandError("client-id should be greater than 0")
+        raise RefusedError("client-id should be greater than 0")
     return int(argument)

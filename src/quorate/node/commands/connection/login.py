@@ -1,7 +1,7 @@
 """`AUTH` and `HELLO`: logging in, and choosing the version of the protocol."""
 
 from quorate.kv.acl.users import DEFAULT_NAME
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.auth.logins import MAX_LOGIN_BYTES
 from quorate.node.commands.context import NodeContext
@@ -17,7 +17,7 @@ LOGIN = NodeFamily("connection", "Logging in", Trait.ABOUT_USERS)
 
 def _credentials_of_auth(arguments: Arguments) -> Credentials:
     if len(arguments) > 3:
-        raise CommandError("syntax error")
+        raise RefusedError("syntax error")
     return _limited(arguments[1] if len(arguments) == 3 else DEFAULT_NAME, arguments[-1])
 
 
@@ -29,7 +29,7 @@ def _credentials_of_auth(arguments: Arguments) -> Credentials:
 )
 def auth(context: NodeContext, *arguments: bytes) -> Reply:
     if len(arguments) == 1 and context.node.logins.known.users.default.passwords is None:
-        raise CommandError(
+        raise RefusedError(
             "AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
         )
@@ -55,7 +55,7 @@ def hello(context: NodeContext) -> Reply:
     if credentials is not None:
         _log_in(context, credentials)
     if context.node.logins.is_unauthenticated(state):
-        raise CommandError(
+        raise RefusedError(
             "HELLO must be called with the client already authenticated, otherwise the HELLO "
             "<proto> AUTH <user> <pass> option can be used to authenticate the client and "
             "select the RESP protocol version at the same time",
@@ -87,7 +87,7 @@ def _log_in(context: NodeContext, credentials: Credentials) -> None:
 
 def _limited(name: bytes, password: bytes) -> Credentials:
     if len(name) + len(password) > MAX_LOGIN_BYTES:
-        raise CommandError(
+        raise RefusedError(
             f"name and password exceed maximum allowed size ({MAX_LOGIN_BYTES} bytes)"
         )
     return name, password
@@ -112,15 +112,15 @@ def _parse_hello(
                 credentials = arguments[position + 1], arguments[position + 2]
                 position += 3
             case _:
-                raise CommandError(f"Syntax error in HELLO option '{printable(option)}'")
+                raise RefusedError(f"Syntax error in HELLO option '{printable(option)}'")
     return protocol, name, None if credentials is None else _limited(*credentials)
 
 
 def _protocol_version(version: bytes) -> RespVersion:
     try:
         number = parse_integer(version)
-    except CommandError:
-        raise CommandError("Protocol version is not an integer or out of range") from None
+    except RefusedError:
+        raise RefusedError("Protocol version is not an integer or out of range") from None
     if number not in {2, 3}:
-        raise CommandError("unsupported protocol version", code="NOPROTO")
+        raise RefusedError("unsupported protocol version", code="NOPROTO")
     return 2 if number == 2 else 3

@@ -7,7 +7,7 @@ applied the new counts, and the connection waits until then.
 from typing import Final
 
 from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
 from quorate.kv.table.access import MAX_CHANNEL_BYTES
 from quorate.node.calls.request_sizes import MANY_ARGUMENTS, longest_argument
@@ -68,7 +68,7 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
     limit = MAX_PATTERN_BYTES if kind == PATTERN else MAX_CHANNEL_BYTES
     if joins and longest_argument(names) > limit:
         what = "pattern" if kind == PATTERN else "channel"
-        raise CommandError(f"{what} exceeds maximum allowed size ({limit} bytes)")
+        raise RefusedError(f"{what} exceeds maximum allowed size ({limit} bytes)")
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)
     broker.request(connection, kind, names, context.now, joins=joins)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
@@ -27,7 +27,7 @@ def tracking(context: NodeContext, mode: bytes, *arguments: bytes) -> Reply:
     if mode.upper() != b"ON":
         raise syntax_error()
     if prefixes and not options.is_broadcast:
-        raise CommandError("PREFIX option requires BCAST mode to be enabled")
+        raise RefusedError("PREFIX option requires BCAST mode to be enabled")
     _check_modes(options, None if tracker is None else tracker.options)
     if options.is_broadcast and not prefixes:
         trackers.prefixes.check((), [b""])  # as in Redis, it overlaps with no earlier prefix
@@ -42,17 +42,17 @@ def tracking(context: NodeContext, mode: bytes, *arguments: bytes) -> Reply:
 def caching(context: NodeContext, answer: bytes) -> Reply:
     tracker = context.state.tracker
     if tracker is None:
-        raise CommandError(
+        raise RefusedError(
             "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or "
             "OPTOUT mode enabled"
         )
     match answer.upper():
         case b"YES" if not tracker.options.is_opt_in:
-            raise CommandError(
+            raise RefusedError(
                 "CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."
             )
         case b"NO" if not tracker.options.is_opt_out:
-            raise CommandError(
+            raise RefusedError(
                 "CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
             )
         case b"YES":
@@ -119,7 +119,7 @@ def _parse_options(
             raise syntax_error()
         if name == b"REDIRECT":
             if redirect:
-                raise CommandError("A client can only redirect to a single other client")
+                raise RefusedError("A client can only redirect to a single other client")
             redirect = _parse_redirect(context, value)
         elif len(prefixes) <= MAX_PREFIXES_OF_CONNECTION:  # one more is refused later
             prefixes.append(value)
@@ -141,24 +141,24 @@ def _parse_redirect(context: NodeContext, text: bytes) -> int:
     raft = context.node.replica.raft
     for member in raft.configuration.members:
         if member.id != raft.me and is_connection_of(member.id, target):
-            raise CommandError(
+            raise RefusedError(
                 f"{reason} on node {raft.me}: it is an ID of node {member.id}. Open both "
                 "connections to one node, or use RESP3 without REDIRECT"
             )
-    raise CommandError(reason)
+    raise RefusedError(reason)
 
 
 def _check_modes(new: TrackingOptions, old: TrackingOptions | None) -> None:
     if old is not None and old.is_broadcast != new.is_broadcast:
-        raise CommandError(f"You can't switch BCAST mode on/off {_ONLY_AFTER_OFF}")
+        raise RefusedError(f"You can't switch BCAST mode on/off {_ONLY_AFTER_OFF}")
     if new.is_broadcast and (new.is_opt_in or new.is_opt_out):
-        raise CommandError("OPTIN and OPTOUT are not compatible with BCAST")
+        raise RefusedError("OPTIN and OPTOUT are not compatible with BCAST")
     if new.is_opt_in and new.is_opt_out:
-        raise CommandError("You can't specify both OPTIN mode and OPTOUT mode")
+        raise RefusedError("You can't specify both OPTIN mode and OPTOUT mode")
     if old is not None and (
         (new.is_opt_in and old.is_opt_out) or (new.is_opt_out and old.is_opt_in)
     ):
-        raise CommandError(f"You can't switch OPTIN/OPTOUT mode {_ONLY_AFTER_OFF}")
+        raise RefusedError(f"You can't switch OPTIN/OPTOUT mode {_ONLY_AFTER_OFF}")
 
 
 SUBCOMMANDS: list[tuple[str, str, Callable[..., Reply]]] = [

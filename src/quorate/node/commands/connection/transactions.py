@@ -8,7 +8,7 @@ afterwards, and puts its reply in place of the `PONG`.
 
 from typing import cast
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.node.calls.encoded_replies import end_of_replies
 from quorate.node.calls.reply_estimates import estimated_bytes
 from quorate.node.commands.context import NodeContext
@@ -32,7 +32,7 @@ TRANSACTIONS = NodeFamily("transactions", "Transactions")
 def multi(context: NodeContext) -> Reply:
     transactions = context.state.transactions
     if transactions.queue is not None:
-        raise CommandError("MULTI calls can not be nested")
+        raise RefusedError("MULTI calls can not be nested")
     transactions.queue = Queue(is_supported=context.level >= Since.TRANSACTIONS)
     return OK
 
@@ -49,7 +49,7 @@ def exec_(context: NodeContext) -> CommandResult:
     transactions = context.state.transactions
     queue, watched = transactions.queue, list(transactions.watched.values())
     if queue is None:
-        raise CommandError("EXEC without MULTI")
+        raise RefusedError("EXEC without MULTI")
     failure = queue.failure
     if transactions.has_lost_watch and not failure:
         failure = f"{ABORTED}: WATCH had no answer"
@@ -76,7 +76,7 @@ def exec_(context: NodeContext) -> CommandResult:
 )
 def discard(context: NodeContext) -> Reply:
     if context.state.transactions.queue is None:
-        raise CommandError("DISCARD without MULTI")
+        raise RefusedError("DISCARD without MULTI")
     context.state.transactions.end()
     return OK
 
@@ -95,13 +95,13 @@ def watch(context: NodeContext) -> CommandResult:
     state, arguments = context.state, context.arguments
     transactions = state.transactions
     if transactions.queue is not None:
-        raise CommandError("WATCH inside MULTI is not allowed")
+        raise RefusedError("WATCH inside MULTI is not allowed")
     if context.level < Since.TRANSACTIONS:
-        raise CommandError(f"{NOT_SUPPORTED}, nor is WATCH")
+        raise RefusedError(f"{NOT_SUPPORTED}, nor is WATCH")
     context.size += transactions.size
     try:
         check_watched(context.parser, context.size + WATCHED_BYTES * (len(arguments) - 1))
-    except CommandError:
+    except RefusedError:
         transactions.has_lost_watch = True
         raise
     # The next `EXEC` needs the result of this read.
@@ -163,5 +163,5 @@ class _LocalPart:
             assert isinstance(command, NodeCommand)
             context.gateway.authorizer.check(context.connection, command, arguments, context.now)
             return context.encode(cast("Reply", context.run(command)))
-        except CommandError as error:
+        except RefusedError as error:
             return encode_error(error.code, error.text)

@@ -13,7 +13,7 @@ from quorate.kv.acl.user_changes import (
     without_hash,
 )
 from quorate.kv.acl.users import DeniedError, User, Users
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.access import CATEGORIES
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
@@ -52,7 +52,7 @@ def cat(context: NodeContext, *arguments: bytes) -> Reply:
         return CATEGORIES
     category = printable(given).lower()
     if category not in CATEGORIES:
-        raise CommandError(f"Unknown category '{printable(given)}'")
+        raise RefusedError(f"Unknown category '{printable(given)}'")
     return [
         name
         for command in context.parser.commands.values()
@@ -84,9 +84,9 @@ def dryrun(context: NodeContext, name: bytes, given: bytes, *arguments: bytes) -
     call = [given.upper(), *arguments]
     user, command = _users(context).by_name.get(name), context.parser.commands.get(call[0])
     if user is None:
-        raise CommandError(f"User '{printable(name)}' not found")
+        raise RefusedError(f"User '{printable(name)}' not found")
     if command is None or unknown_subcommand(command, call) is not None:
-        raise CommandError(f"Command '{printable(given)}' not found")
+        raise RefusedError(f"Command '{printable(given)}' not found")
     command.syntax.check_length(call)
     try:
         check_call(user, command, call, context.parser)
@@ -103,7 +103,7 @@ def genpass(context: NodeContext, *arguments: bytes) -> Reply:
     given = _optional(context, arguments)
     bits = _DEFAULT_PASSWORD_BITS if given is None else parse_integer(given)
     if not 0 < bits <= _MAX_PASSWORD_BITS:
-        raise CommandError(
+        raise RefusedError(
             "ACL GENPASS argument must be the number of bits for the output password, a positive "
             f"number up to {_MAX_PASSWORD_BITS}"
         )
@@ -129,7 +129,7 @@ def list_(context: NodeContext) -> Reply:
 
 @_ACL.define("LOAD", "Return an error: there is no file of users.", is_listed=False)
 def load(_: NodeContext) -> Reply:
-    raise CommandError("there is no ACL file: send each of its lines as ACL SETUSER")
+    raise RefusedError("there is no ACL file: send each of its lines as ACL SETUSER")
 
 
 @_ACL.define("LOG [<count> | RESET]", "Return or forget the latest refusals of this node.")
@@ -189,7 +189,7 @@ def _change(context: NodeContext, change: UserChange) -> Barrier:
     known = context.node.logins.known
     changed, _ = apply_change(known.users, change, partial(check_name, context.parser.table))
     if changed.is_open and known.has_admin_password:
-        raise CommandError(
+        raise RefusedError(
             "the user default needs a password as long as nodes are started with one "
             "(--admin-password-file)"
         )

@@ -1,6 +1,6 @@
 """`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, and `SWAPDB` at level 1."""
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
@@ -41,9 +41,9 @@ def waitaof(
     """A write is answered when a majority has synced it, which need not include this node."""
     local = parse_integer(numlocal)
     if local not in {0, 1}:
-        raise CommandError("value is out of range, value must between 0 and 1")
+        raise RefusedError("value is out of range, value must between 0 and 1")
     if not is_integer(numreplicas) or int(numreplicas) < 0:
-        raise CommandError("value is out of range, must be positive")
+        raise RefusedError("value is out of range, must be positive")
     timeout_ms = parse_timeout_ms(timeout)
     outcome = _await_local_sync(context, timeout_ms) if local and not context.is_queued else False
     if isinstance(outcome, Wait):
@@ -79,10 +79,10 @@ def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
     """Serves a cluster with one database. As with `SELECT`, a refusal leaves none selected."""
     for index, which in ((first, "first"), (second, "second")):
         if not matches_integer(index):
-            raise CommandError(f"invalid {which} DB index")
+            raise RefusedError(f"invalid {which} DB index")
     if (first, second) != (b"0", b"0"):
         context.state.database = None
-        raise CommandError("DB index is out of range")
+        raise RefusedError("DB index is out of range")
     return OK
 
 
@@ -96,9 +96,9 @@ def bgsave(context: NodeContext, *options: bytes) -> Reply:
     is_busy = context.view().status.snapshot_taking is not None
     is_scheduled = [option.upper() for option in options] == [b"SCHEDULE"]
     if options and not is_scheduled:
-        raise CommandError("syntax error")
+        raise RefusedError("syntax error")
     if is_busy and not is_scheduled:
-        raise CommandError("Background save already in progress")
+        raise RefusedError("Background save already in progress")
     request_snapshot(context)
     return SimpleString(f"Background saving {'scheduled' if is_busy else 'started'}")
 
@@ -114,12 +114,12 @@ def request_snapshot(context: NodeContext) -> Reply:
     """Requests a snapshot, if there is anything new; returns the status reply."""
     status = context.view().status
     if status.snapshot_is_lost:
-        raise CommandError(
+        raise RefusedError(
             "this node has lost its snapshot and waits for one from the leader: there is "
             "nothing to take one of"
         )
     if status.snapshot_restoring is not None:
-        raise CommandError("this node restores a snapshot: try again when it is done")
+        raise RefusedError("this node restores a snapshot: try again when it is done")
     if status.snapshot_taking is None and status.last_applied <= status.snapshot_index:
         return SimpleString("Snapshot is up to date")
     context.node.replica.request_snapshot()

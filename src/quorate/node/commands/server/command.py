@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Sequence
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.glob import glob_matches
 from quorate.kv.table.access import ANY, READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.table.arguments import Argument
@@ -80,7 +80,7 @@ def getkeysandflags(context: NodeContext, *call: bytes) -> Reply:
 def _keys_of(context: NodeContext, call: list[bytes]) -> UsedKeys:
     command = context.parser.commands.get(call[0].upper())
     if command is None or unknown_subcommand(command, call):
-        raise CommandError("Invalid command specified")
+        raise RefusedError("Invalid command specified")
     call[0] = call[0].upper()
     subcommand = command.subcommands.find(call[1]) if command.subcommands and call[1:] else None
     if subcommand is None:
@@ -90,12 +90,12 @@ def _keys_of(context: NodeContext, call: list[bytes]) -> UsedKeys:
         has_keys = any(word.strip("<>") == "key" for word in subcommand.syntax.split())
         is_whole = subcommand.takes(len(call) - 1)
     if not has_keys:
-        raise CommandError("The command has no key arguments")
+        raise RefusedError("The command has no key arguments")
     if not is_whole:
-        raise CommandError("Invalid number of arguments specified for command")
+        raise RefusedError("Invalid number of arguments specified for command")
     keys = [each for each in command.used_keys(call) if each[1] != READ_ALL]  # a pattern is no key
     if not keys and not command.is_scripting:
-        raise CommandError("Invalid arguments specified for command")
+        raise RefusedError("Invalid arguments specified for command")
     return keys
 
 
@@ -120,7 +120,7 @@ def list_(context: NodeContext, *options: bytes) -> Reply:
         case [b"filterby", b"pattern", pattern] if len(pattern) <= _MAX_PATTERN_BYTES:
             return [name for name in names if glob_matches(pattern, name)]
         case [b"filterby", b"pattern", _]:
-            raise CommandError(f"COMMAND LIST takes a pattern of up to {_MAX_PATTERN_BYTES} bytes")
+            raise RefusedError(f"COMMAND LIST takes a pattern of up to {_MAX_PATTERN_BYTES} bytes")
         case _:
             raise syntax_error()
 

@@ -5,7 +5,7 @@ from functools import partial
 from typing import TypeVar
 
 from quorate.kv.data.keyspace import databases_at
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
 from quorate.kv.glob import glob_matches
 from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, shown_settings
@@ -73,7 +73,7 @@ def config(context: NodeContext, *arguments: bytes) -> CommandResult:
 @_CONFIG.define("GET <pattern> [<pattern> ...]", "Return settings and their values.")
 def get(context: NodeContext, *patterns: bytes) -> Reply:
     if len(patterns) > _MAX_NAMES:
-        raise CommandError(f"CONFIG GET takes up to {_MAX_NAMES} patterns")
+        raise RefusedError(f"CONFIG GET takes up to {_MAX_NAMES} patterns")
     lower = [pattern.lower() for pattern in patterns]
     return {
         name: value
@@ -126,7 +126,7 @@ def resetstat(context: NodeContext) -> Reply:
 
 @_CONFIG.define("REWRITE", "Return an error: there is no file of settings.", is_listed=False)
 def rewrite(_: NodeContext) -> Reply:
-    raise CommandError("The server is running without a config file")
+    raise RefusedError("The server is running without a config file")
 
 
 _CONFIG.define_help(flags="", was_unknown=True)
@@ -165,7 +165,7 @@ def _check_requirepass(pairs: list[tuple[bytes, bytes]], *, is_open: bool) -> No
     for name, value in pairs:
         if name.lower() == b"requirepass" and (value or not is_open):
             rules = "resetpass >PASSWORD" if value else "nopass"
-            raise CommandError(f"change the password with ACL SETUSER default {rules}")
+            raise RefusedError(f"change the password with ACL SETUSER default {rules}")
 
 
 def _parse_changes(
@@ -192,7 +192,7 @@ def _parse_changes(
 def _parse(name: str, parse: Callable[[bytes], ValueT], text: bytes) -> ValueT:
     try:
         return parse(text)
-    except CommandError as error:
+    except RefusedError as error:
         raise _set_failed(name, error.text) from None
 
 
@@ -211,7 +211,7 @@ def _check_unchanged(name: str, text: bytes, present: str | None, level: int) ->
     if printable(text).lower() == present:
         return
     if setting is None and present is None:
-        raise CommandError(f"Unknown option or number of arguments for CONFIG SET - '{name}'")
+        raise RefusedError(f"Unknown option or number of arguments for CONFIG SET - '{name}'")
     if name.lower() in _ADVICE and level < Since.CLUSTER_SETTINGS:
         advice = _ADVICE[name.lower()]
     elif name.lower() in _OPTIONS:
@@ -225,5 +225,5 @@ def _check_unchanged(name: str, text: bytes, present: str | None, level: int) ->
     raise _set_failed(name, advice if present is None else f"it is '{present}'; {advice}")
 
 
-def _set_failed(setting: str, reason: str) -> CommandError:
-    return CommandError(f"CONFIG SET failed (possibly related to argument '{setting}') - {reason}")
+def _set_failed(setting: str, reason: str) -> RefusedError:
+    return RefusedError(f"CONFIG SET failed (possibly related to argument '{setting}') - {reason}")

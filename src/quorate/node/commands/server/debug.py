@@ -1,6 +1,6 @@
 """`DEBUG`, for tests. Both subcommands block the node."""
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.wait import Wait, WaitReason
@@ -23,7 +23,7 @@ def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
     if context.node.replica.jobs.is_busy and not context.is_queued:  # `STATE` needs the state
         return Wait(WaitReason.TURN, context.now + 1)
     if not context.node.limits.debug_sleep_us:
-        raise CommandError(
+        raise RefusedError(
             "DEBUG command not allowed. For tests, start the node with --enable-debug-command"
         )
     return _DEBUG.execute(context, arguments)
@@ -32,7 +32,7 @@ def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
 @_DEBUG.define("SLEEP <seconds>", "Let the node answer nothing for this time.")
 def sleep(context: NodeContext, seconds: bytes) -> Reply:
     longest_us, gateway = context.node.limits.debug_sleep_us, context.gateway
-    refusal = CommandError(f"DEBUG SLEEP takes 0 to {longest_us / 1e6:g} seconds")
+    refusal = RefusedError(f"DEBUG SLEEP takes 0 to {longest_us / 1e6:g} seconds")
     try:
         sleep_us = float(seconds) * 1e6
     except ValueError:

@@ -2,7 +2,7 @@
 
 from itertools import zip_longest
 
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.histogram import Histogram
@@ -64,7 +64,7 @@ def slowlog_get(context: NodeContext, count: bytes = b"10", *surplus: bytes) -> 
     if surplus:
         raise _SLOWLOG.refusal(SURPLUS, context.arguments[1])
     if not is_integer(count) or int(count) < -1:
-        raise CommandError("count should be greater than or equal to -1")
+        raise RefusedError("count should be greater than or equal to -1")
     return context.node.meter.slow_log.newest(None if count == b"-1" else int(count))
 
 
@@ -104,7 +104,7 @@ def doctor(context: NodeContext) -> Reply:
 def graph(context: NodeContext, event: bytes) -> Reply:
     meter, name = context.node.meter, printable(event)
     if name not in meter.events.series:
-        raise CommandError(f"No samples available for event '{name}'")
+        raise RefusedError(f"No samples available for event '{name}'")
     return _graph(name, meter.events.series[name], meter.date_us(context.now) // 1_000_000)
 
 

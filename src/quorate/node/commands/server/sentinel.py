@@ -6,7 +6,7 @@ sentinel of the service `mymaster`, and names itself as the master. A node that 
 the leader, or no master, after which the client asks the next sentinel.
 """
 
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.messages.master_switch import SERVICE
@@ -85,8 +85,8 @@ def role(context: NodeContext) -> Reply:
     return [b"slave", host, port, b"connect", -1]
 
 
-def _no_such_master() -> CommandError:
-    return CommandError("No such master with that name")
+def _no_such_master() -> RefusedError:
+    return RefusedError("No such master with that name")
 
 
 def _address(text: str) -> tuple[str, str]:

@@ -7,7 +7,7 @@ never waits. The waiting is a read, which a client can repeat anywhere.
 from typing import Final
 
 from quorate.kv.acl.users import User
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.blocking_writes import Attempt
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.definition import Command
@@ -44,7 +44,7 @@ def _admission(position: int) -> Admission:
 def _find_blocking(call: Arguments, parser: Parser) -> Command:
     command = parser.find_checked(call)
     if not isinstance(command, Command) or command.waits_for is None:
-        raise CommandError(f"'{printable(call[0])}' is not a blocking command")
+        raise RefusedError(f"'{printable(call[0])}' is not a blocking command")
     return command
 
 
@@ -93,7 +93,7 @@ def attempt(context: NodeContext) -> Write:
     command = _find_blocking(call, context.parser)
     write = context.parse_inner(command, call, context.size)
     if not isinstance(write, Write):
-        raise CommandError(f"QUORATE.ATTEMPT takes a write command; '{command.name}' is none")
+        raise RefusedError(f"QUORATE.ATTEMPT takes a write command; '{command.name}' is none")
     context.parser.demand(command, call)
     database = context.parser.database(context.state)
     encoded = encode_request(Attempt(turn, database, context.state.user, call))

@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.codec.batch import OpenSession, Submission
 from quorate.kv.acl.users import DEFAULT_ID, User
-from quorate.kv.errors import CommandError, printable
+from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.permissions import check_permission
@@ -89,7 +89,7 @@ def once(context: NodeContext) -> SessionOperation:
     call = arguments[4:]
     command = parser.find(call)
     if not _is_write(command):
-        raise CommandError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
+        raise RefusedError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
     write = context.parse_inner(command, call, context.size)
     assert isinstance(write, Write)
     encoded, returned = write.command, write.returned
@@ -149,7 +149,7 @@ def batch(context: NodeContext) -> SessionOperation:
             if not state.is_trusted:
                 authorizer.check(context.connection, command, call, context.now)
             request = context.parse_inner(command, call, longest_argument(call))
-        except CommandError as error:
+        except RefusedError as error:
             if commands and isinstance(error, OutgrownError):
                 break  # it may fit into the next batch
             if error.code == "NOTEXECUTED":
@@ -180,7 +180,7 @@ def batch(context: NodeContext) -> SessionOperation:
 def _find_batched(call: Arguments, parser: Parser) -> Definition:
     command = parser.find(call)
     if not fits_batch(command):
-        raise CommandError(f"QUORATE.BATCH takes writes and fast reads; '{command.name}' is none")
+        raise RefusedError(f"QUORATE.BATCH takes writes and fast reads; '{command.name}' is none")
     command.syntax.check_length(call)
     return command
 
@@ -192,9 +192,9 @@ def _calls_of(arguments: Arguments) -> list[Arguments]:
     for _ in range(MAX_BATCH_COMMANDS):
         end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
         if end > len(arguments):
-            raise CommandError("QUORATE.BATCH ends in the middle of a command")
+            raise RefusedError("QUORATE.BATCH ends in the middle of a command")
         calls.append(arguments[begin + 1 : end])
         if end == len(arguments):
             return calls
         begin = end
-    raise CommandError(f"QUORATE.BATCH has more than {MAX_BATCH_COMMANDS} commands")
+    raise RefusedError(f"QUORATE.BATCH has more than {MAX_BATCH_COMMANDS} commands")

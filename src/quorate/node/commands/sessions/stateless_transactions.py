@@ -12,7 +12,7 @@ from typing import Final
 from quorate.kv import transactions
 from quorate.kv.acl.users import User
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.errors import CommandError
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.request_sizes import PART_ARGUMENTS, pending_bytes
@@ -123,7 +123,7 @@ def _watched_in(arguments: Arguments, database: int) -> tuple[list[Watched], int
     """Returns the watched keys, and the position of the first call."""
     end = 2 + 3 * parse_number(arguments[1], "watched", least=0)
     if end > len(arguments):
-        raise CommandError(_ENDS_EARLY)
+        raise RefusedError(_ENDS_EARLY)
     watched: list[Watched] = []
     for position in range(2, end, 3):
         index = parse_number(arguments[position], "index", least=0)
@@ -142,7 +142,7 @@ def _calls_in(
     while begin < len(arguments):
         end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
         if end > len(arguments):
-            raise CommandError(_ENDS_EARLY)
+            raise RefusedError(_ENDS_EARLY)
         call = arguments[begin + 1 : end]
         count += 1
         check_length(parser, count)
@@ -162,5 +162,5 @@ def _check_call(parser: Parser, call: Arguments, database: int | None) -> None:
         raise not_allowed()
     selects = bool(command.traits) and Trait.SELECTS in command.traits
     if selects and database is not None and call[1] != b"%d" % database:
-        raise CommandError("SELECT of another database is not supported inside QUORATE.EXEC")
+        raise RefusedError("SELECT of another database is not supported inside QUORATE.EXEC")
     parser.check_sizes(command, call, pending_bytes(call))
