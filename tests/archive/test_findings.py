@@ -126,8 +126,13 @@ def test_snapshot_from_the_leader_makes_a_gap_with_one_archiving_node(machines, 
 
 
 def test_emptied_bucket_is_reported_until_it_is_acknowledged(start_cluster, bucket):
-    cluster = start_cluster(serve_options=(*SMALL_LOG, f"--archive={bucket.location}"))
-    index, _ = write(cluster)
+    """Each node takes one snapshot. With more, the deleted log between two might be a gap."""
+    options = ("--enable-debug-command", f"--archive={bucket.location}")
+    cluster = start_cluster(serve_options=options)
+    observer = Observer.of(cluster, 1)
+    write(cluster)
+    assert observer.run("snapshot").returncode == 0
+    index, _ = write(cluster, 1)
 
     def archives():
         write(cluster, 1)
@@ -140,10 +145,10 @@ def test_emptied_bucket_is_reported_until_it_is_acknowledged(start_cluster, buck
         for found in client.list_objects_v2(Bucket=bucket.name)["Contents"]:
             client.delete_object(Bucket=bucket.name, Key=found["Key"])
     eventually(lambda: all(each.lost_index for each in archives()), "all nodes notice it")
-    observer = Observer.of(cluster, 1)
     observer.sees("archive-begun-anew")
     assert observer.run("acknowledge", "archive-begun-anew").stdout.count("acknowledged") == 3
     observer.sees_end("archive-begun-anew")
+    wait_until_archived(cluster, write(cluster, 1)[0])
     check_is_whole(bucket.location)
 
 
