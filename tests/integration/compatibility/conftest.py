@@ -1,8 +1,10 @@
+import functools
+
 import pytest
 from tests.integration.compatibility.released import (
+    COMMIT,
     LEVEL_6,
     NoHistoryError,
-    released_program,
     released_python,
 )
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -10,27 +12,29 @@ from tests.support.machines import Machines
 
 
 @pytest.fixture(scope="session")
-def python_of_release(tmp_path_factory):
-    """Runs Python with the first release's code."""
-    try:
-        return released_python(tmp_path_factory.mktemp("released"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
+def python_of(tmp_path_factory):
+    """Returns the command that runs Python with the code of a commit."""
+
+    @functools.cache
+    def unpack(commit):
+        try:
+            return released_python(tmp_path_factory.mktemp("released"), commit)
+        except NoHistoryError as error:
+            pytest.skip(str(error))
+
+    return unpack
 
 
 @pytest.fixture(scope="session")
-def released(python_of_release):
+def released(python_of):
     """The first release's `quorate` command."""
-    return (*python_of_release, "-m", "quorate.cli")
+    return (*python_of(COMMIT), "-m", "quorate.cli")
 
 
 @pytest.fixture(scope="session")
-def release_of_level_6(tmp_path_factory):
+def release_of_level_6(python_of):
     """The `quorate` command of the release that knows level 6."""
-    try:
-        return released_program(tmp_path_factory.mktemp("released"), LEVEL_6)
-    except NoHistoryError as error:
-        pytest.skip(str(error))
+    return (*python_of(LEVEL_6), "-m", "quorate.cli")
 
 
 @pytest.fixture

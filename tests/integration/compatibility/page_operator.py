@@ -25,7 +25,7 @@ def printed_blocks(heading):
     return [[line.strip() for line in block.splitlines()] for block in blocks]
 
 
-def install_first_release(machine, program):
+def install_old_release(machine, program):
     """Installs a release as the manual does. The node always starts by the link."""
     link = machine.directory / "usr/local/bin/quorate"
     link.parent.mkdir(parents=True)

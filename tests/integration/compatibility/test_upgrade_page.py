@@ -1,23 +1,94 @@
-"""A cluster of the first release is upgraded by the steps of the manual, while programs write."""
+"""A cluster of an earlier release is upgraded by the steps of the manual, while programs write."""
 
 import re
+from functools import partial
 
 import pytest
 import redis
-from tests.integration.compatibility.page_operator import Operator, install_first_release
+from tests.integration.compatibility.page_operator import Operator, install_old_release
 from tests.integration.compatibility.record import Session, call
+from tests.integration.compatibility.released import COMMIT, LEVEL_6
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
+from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
+from tests.support.cluster import PATIENT_FOLLOWERS
+from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
 from quorate.wire.announcement import LEVELS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
+JOBS = 40
+
+
+@pytest.mark.parametrize(("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6)])
+def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
+    pytest.importorskip("celery")
+    python = python_of(commit)
+    with Machines(tmp_path / "machines", serve_options=PATIENT_FOLLOWERS) as cluster:
+        members = cluster.found(
+            3,
+            options=[SHORT_LOG],
+            prepare=lambda machine: install_old_release(machine, (*python, "-m", "quorate.cli")),
+        )
+        load = upgrade_under_load(cluster, python, level)
+        load.check(members)
+
+        name = f"jobs_of_{commit}"
+        jobs = celery_jobs(tmp_path, monkeypatch, name, cluster.servers)
+        celery = ("celery", "-A", name, "worker", "--concurrency=2", "--without-mingle")
+        with jobs.store, jobs.app:
+            with worker(tmp_path, *celery):
+                results = [jobs.work.delay(number) for number in range(JOBS)]
+                assert [result.get(HANG_S) for result in results] == [*range(JOBS)]
+            check_each_ran_once(jobs.store, JOBS)
+
+            # These jobs wait in the queue while all nodes crash.
+            results = [jobs.work.delay(number) for number in range(JOBS, 2 * JOBS)]
+            for machine in members:
+                machine.kill()
+            for machine in members:
+                machine.start(SHORT_LOG)
+            cluster.wait_until_serving(members)
+            with worker(tmp_path, *celery):
+                assert [result.get(HANG_S) for result in results] == [*range(JOBS, 2 * JOBS)]
+            check_each_ran_once(jobs.store, 2 * JOBS)
+        load.check(members)
+
+
+def upgrade_under_load(cluster, old_python, old_level):
+    """Takes the five steps while old and new clients write; returns their load."""
+    members = cluster.all
+    operator = Operator(members)
+    with (
+        RollingChange(cluster, "up") as load,
+        ReleasedClerk(old_python, cluster.servers, load) as old_clerk,
+    ):
+        let_all_write = partial(wait_for_appends, load, old_clerk)
+        eventually(
+            lambda: all(status.snapshot_index > 0 for status in cluster.statuses(members)),
+            "each node has a snapshot",
+        )
+        let_all_write()
+        operator.install()
+        assert set(restart_named_nodes(operator, let_all_write)) == set(members)
+        operator.back_up()
+        assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
+        assert "Nothing is left to do" in operator.raise_level()
+        let_all_write()
+    assert [cluster.wait_until_following(each).level for each in members] == [LEVELS.offered] * 3
+    return load
+
+
+def wait_for_appends(load, old_clerk):
+    load.wait_for_appends(50)
+    old_clerk.wait_for_appends(5)
+
 
 @pytest.mark.soak
-def test_upgrade_and_restore(tmp_path, cluster, released, python_of_release):
+def test_upgrade_and_restore(tmp_path, cluster, released, python_of):
     members = cluster.found(
-        3, options=[SHORT_LOG], prepare=lambda machine: install_first_release(machine, released)
+        3, options=[SHORT_LOG], prepare=lambda machine: install_old_release(machine, released)
     )
     with redis.Redis(port=members[0].port) as client:
         session = Session(client)
@@ -25,13 +96,9 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of_release):
     operator = Operator(members)
     with (
         RollingChange(cluster, "up") as load,
-        ReleasedClerk(python_of_release, cluster.servers, load) as old_clerk,
+        ReleasedClerk(python_of(COMMIT), cluster.servers, load) as old_clerk,
     ):
-
-        def let_all_write():
-            load.wait_for_appends(50)
-            old_clerk.wait_for_appends(5)
-
+        let_all_write = partial(wait_for_appends, load, old_clerk)
         let_all_write()
         operator.install()
         assert set(restart_named_nodes(operator, let_all_write)) == set(members)
