@@ -64,7 +64,9 @@ def test_boot_with_wrong_clocks(tmp_path):
             warnings = observer.run("export").stderr
             assert "ahead of the clocks of its nodes" in warnings
             assert "ahead of this machine's clock" in warnings
-            assert "corrected: " in observer.run("date", "--correct").stdout
+            printed = observer.run("date", "--correct").stdout
+            assert "\n--correct moves the date and all deadlines 365.0 d back" in printed
+            assert "corrected: " in printed
             observer.sees_end("date-differs")
             assert "nothing to correct" in observer.run("date", "--correct").stdout
             assert 0 < client.expiretime("session") - while_wrong_s < 3605

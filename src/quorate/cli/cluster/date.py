@@ -84,7 +84,7 @@ async def _run(
         raise CommandFailure(
             f"nothing was changed: if the clocks are right, use {' or '.join(effects)}"
         )
-    click.echo(f" {effects[option]}")
+    click.echo(f"{option} {effects[option]}")
     arguments = (option.removeprefix("--").upper(), by_ms)
     order = LeaderOrder(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
     status = await carry_out(order, leader)
@@ -161,6 +161,6 @@ def _advice_for_old_level(level: int, *, is_behind: bool) -> str:
     )
     return (
         f"the cluster has level {level}, and a correction needs level {Since.DATE_CORRECTION}: "
-        f"start the nodes one by one with this release, run `quorate member raise-level`, "
+        "start the nodes one by one with this release, run `quorate member raise-level`, "
         f"and then `quorate date --correct`. {meanwhile}"
     )
