@@ -101,6 +101,13 @@ def test_precedence(config_file, monkeypatch):
     assert found.election_timeout_ms == Settings().election_timeout_us // 1000
 
 
+def test_preview_level_has_no_effect(config_file):
+    config_file.write_text("preview_level = true")
+    plain = options(*with_members())
+    assert options(*with_members("--preview-level")) == plain
+    assert options(*with_members("--config", str(config_file))) == plain
+
+
 def test_members_from_the_environment(config_file, monkeypatch):
     config_file.write_text('id = 1\ndata_dir = "d"\nmembers = ["9=a:1,b:1"]')
     monkeypatch.setenv("QUORATE_MEMBERS", " ".join(MEMBERS))

@@ -381,6 +381,13 @@ class _ServeCommand(click.Command):
     help="The form of the lines on standard error: plain text, or one JSON object each.",
 )
 @click.option(
+    "--preview-level",
+    is_flag=True,
+    envvar="QUORATE_PREVIEW_LEVEL",
+    expose_value=False,
+    help="Has no effect. It is accepted because release 0.2.0 has it.",
+)
+@click.option(
     "--enable-debug-command",
     is_flag=True,
     envvar="QUORATE_ENABLE_DEBUG_COMMAND",

@@ -86,6 +86,12 @@ _MAX_NODES = 16
     metavar="FOLDER|s3://BUCKET/PREFIX",
     help="As in `quorate serve`, for every node. It is not saved: give it at each start.",
 )
+@click.option(
+    "--preview-level",
+    is_flag=True,
+    expose_value=False,
+    help="Has no effect. It is accepted because release 0.2.0 has it.",
+)
 def up(
     directory: Path,
     *,
