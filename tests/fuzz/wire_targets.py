@@ -12,12 +12,13 @@ from tests.fuzz.choices import Choices
 from quorate.client.connection.ask import parse_status
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
+from quorate.node.cluster.peer_rules import refuse_reason
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Membership, NodeId, configuration_of
 from quorate.raft.messages import PeerMessage
 from quorate.wire.errors import PeerProtocolError, ProtocolError
 from quorate.wire.peer_frame import FrameKind, encode_frame
-from quorate.wire.peer_hello import Hello, encode_hello, refuse_reason
+from quorate.wire.peer_hello import Hello, encode_hello
 from quorate.wire.peer_link import MAGIC, PeerConnection
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 from quorate.wire.resp_limits import ReplyLimits, RequestLimits

@@ -7,6 +7,11 @@ from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 
+HELLO_OF_THE_FIRST_RELEASE = bytes.fromhex(
+    "9b02a4626c75650201a96469736b2d6f662d3207ae3132372e302e302e313a37303032a000a0c2"
+)
+"""Of node 2, as commit 1ef8e93 encodes it."""
+
 
 def one_by_one(data):
     """Returns each byte as a chunk of its own."""

@@ -10,7 +10,7 @@ or from one that has lost its data, is mistaken for a member's.
           +------------------------+-----------------+---> CLOSED
               refuse(), or the other side refuses or breaks the protocol
 
-The caller decides whether to accept, with `peer_hello.refuse_reason`. This module does not know
+The caller decides whether to accept (`node.cluster.peer_rules`). This module does not know
 what the messages mean.
 """
 

@@ -2,9 +2,10 @@
 
 import msgspec
 
-from quorate.node.cluster import peer_admission
+from quorate.node.cluster import peer_admission, peer_rules
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.orders import OrderStamps
+from quorate.node.cluster.peer_rules import refuse_reason
 from quorate.node.requests.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index
@@ -13,8 +14,6 @@ from quorate.raft.core import Raft
 from quorate.raft.leader.leader import Leader
 from quorate.raft.log import RaftLog
 from quorate.raft.server_state import ServerState
-from quorate.wire import peer_hello
-from quorate.wire.peer_hello import refuse_reason
 
 
 def change_committed_by_old_majority(patches):
@@ -106,7 +105,7 @@ def removed_servers_cause_elections(patches):
 
     patches.setattr(ServerState, "__init__", without_pre_vote)
     patches.setattr(Raft, "_hears_a_leader", lambda _self: False)
-    patches.setattr(peer_hello, "was_removed", lambda _theirs, _membership: False)
+    patches.setattr(peer_rules, "was_removed", lambda _theirs, _membership: False)
 
 
 def new_data_reuses_old_sessions(patches):

@@ -30,7 +30,7 @@ directory. That directory has heard from every member, at a later time, that the
 that is down, so a majority without data may found a second cluster after the time limit. That
 founding names other directories, so it has another identity. A node stores its origin before it
 uses it, and keeps it from its first entry on. It ignores messages from another origin, and two
-nodes with data refuse each other (`wire.peer_hello`). An empty node that changes its origin keeps
+nodes with data refuse each other (`peer_rules`). An empty node that changes its origin keeps
 term and vote.
 
 A hello is sent once on each link, so a node that changes its origin reconnects.

@@ -11,7 +11,7 @@ it announces itself, until the member list changes that address. If that fails, 
 addresses are tried: the one that it announced on its current link, and the one that the operator
 gave. So a node whose address has changed only has to connect to the others.
 
-Whether a hello is acceptable at all is decided by `wire.peer_hello.refuse_reason`. With TLS,
+Whether a hello is acceptable at all is decided by `peer_rules.refuse_reason`. With TLS,
 `why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
 go to `Founding`, which chooses the origin that this node announces.
 """
@@ -39,19 +39,13 @@ from quorate.node.cluster.peer_decisions import (
     StartConnecting,
     StopConnecting,
 )
+from quorate.node.cluster.peer_rules import is_outdated, member_since, refuse_reason, was_removed
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.peer_certificate import Certificate, why_unproven
-from quorate.wire.peer_hello import (
-    Hello,
-    PeerRefusal,
-    is_outdated,
-    member_since,
-    refuse_reason,
-    was_removed,
-)
+from quorate.wire.peer_hello import Hello, PeerRefusal
 
 MAX_PENDING_HANDSHAKES = 16
 """The limit on incoming links that have not sent a hello. Beyond it, the oldest is closed.

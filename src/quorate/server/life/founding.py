@@ -29,6 +29,7 @@ from quorate.client.connection.ask import (
     read_status,
 )
 from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.peer_rules import reports_lost_data
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
@@ -38,7 +39,6 @@ from quorate.server.errors import ClusterExistsError, StartError
 from quorate.server.running_node import RunningNode
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity
-from quorate.wire.peer_hello import reports_lost_data
 
 _ACCESS_ADVICE = (
     "A new node needs the present password of the user `default` (--admin-password-file), and with "

@@ -25,6 +25,7 @@ from quorate.admin.leader_client import LeaderClient
 from quorate.admin.member_steps import rejoin_member
 from quorate.admin.new_member import START_ADVICE, check_new_node
 from quorate.client.connection.access import Access
+from quorate.node.cluster.peer_rules import reports_lost_data
 from quorate.raft.configuration import Member
 from quorate.server.config import ServerConfig
 from quorate.server.environment import ServerEnvironment
@@ -35,7 +36,6 @@ from quorate.storage.identity import Identity, has_identity, load_identity, save
 from quorate.storage.recovery import recover_log
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
-from quorate.wire.peer_hello import reports_lost_data
 
 _ATTEMPT_S = 15.0
 """How long one attempt waits for a leader, or for this node to catch up."""
