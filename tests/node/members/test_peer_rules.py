@@ -11,13 +11,10 @@ from quorate.node.cluster.peer_rules import is_outdated, member_since, refuse_re
 from quorate.raft.configuration import Configuration, Member, Membership, NodeId, configuration_of
 from quorate.raft.ready import Acknowledged
 from quorate.wire.announcement import Levels
-from quorate.wire.peer_hello import (
-    decode_hello,
-    encode_hello,
-)
+from quorate.wire.peer_hello import decode_hello, encode_hello
 
-ME = hello_of(1, None, features=())  # was connected to
-THEM = hello_of(2, 1, features=())
+ME = hello_of(1, None)  # was connected to
+THEM = hello_of(2, 1)
 
 
 THREE_MEMBERS = configuration_of([1, 2, 3])
@@ -139,10 +136,7 @@ def test_the_members_list_goes_before_what_is_remembered() -> None:
 
 
 def test_a_stranger_is_talked_to_for_it_may_have_joined_since() -> None:
-    assert (
-        refuse_reason(ME, hello_of(9, 1, features=()), **{**MET, "membership": membership(TWO)})
-        is None
-    )
+    assert refuse_reason(ME, hello_of(9, 1), **{**MET, "membership": membership(TWO)}) is None
 
 
 def test_who_joins_under_the_id_of_one_that_the_cluster_was_started_with_is_refused() -> None:
@@ -269,8 +263,8 @@ def test_who_takes_over_a_number_while_the_former_one_runs_is_no_copy_of_it() ->
 
 
 def test_who_answers_in_place_of_another_is_refused() -> None:
-    mine = hello_of(1, 3, features=())
-    text = refuse_reason(mine, hello_of(2, None, features=()), **NEVER_MET)
+    mine = hello_of(1, 3)
+    text = refuse_reason(mine, hello_of(2, None), **NEVER_MET)
     assert text == (
         "node 1 means to reach node 3, but reached node 2: check the members' peer addresses"
     )

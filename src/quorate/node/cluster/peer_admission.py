@@ -17,12 +17,12 @@ go to `Founding`, which chooses the origin that this node announces.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Generic
 
 import msgspec
 
 from quorate.node.cluster.founding import Founding
+from quorate.node.cluster.known_peer import AcceptedLink, KnownPeer, is_reachable
 from quorate.node.cluster.peer_decisions import (
     AbortLink,
     AcceptLink,
@@ -59,58 +59,6 @@ MAX_NON_MEMBER_PEERS = 16
 Beyond it, the oldest is disconnected and forgotten. A real member that the list does not have yet
 reconnects, and soon appears in the list.
 """
-COPY_CERTAIN_AFTER_US = 10_000_000
-"""Two processes with one data directory that overlap for this long are copies, not a restart.
-
-A restart is over sooner: the links of a machine that has failed end within 5 s.
-"""
-
-
-@dataclass(slots=True)
-class _AcceptedLink:
-    """An accepted link.
-
-    Attributes:
-        hello: the other node's hello.
-        is_dismissed: whether one of the two nodes has notified the other of its removal.
-    """
-
-    hello: Hello
-    is_dismissed: bool = False
-
-
-@dataclass(slots=True)
-class _SecondProcess:
-    """A process that connected while another one was connected as the same node."""
-
-    life: str
-    seen_at: int
-    is_copy: bool = False
-
-
-@dataclass(slots=True)
-class _Peer(Generic[LinkT]):
-    """What is known of another node.
-
-    Attributes:
-        address: where it listens, by the member list or by its own hello, whichever is newer.
-        hello: its latest accepted hello.
-        second: the process that was last seen running alongside the sender of `hello`.
-        incoming: the current link on which it sends.
-        outgoing: the current link on which this node sends.
-        keeps_connecting: whether this node connects to it whenever there is no outgoing link.
-        attempted_address: where the current attempt to connect goes.
-        failed_attempts: the number of failed attempts since `StartConnecting`.
-    """
-
-    address: str = ""
-    hello: Hello | None = None
-    second: _SecondProcess | None = None
-    incoming: LinkT | None = None
-    outgoing: LinkT | None = None
-    keeps_connecting: bool = False
-    attempted_address: str = ""
-    failed_attempts: int = 0
 
 
 class PeerAdmission(Generic[LinkT]):
@@ -144,8 +92,8 @@ class PeerAdmission(Generic[LinkT]):
         self._given_addresses = given_addresses or {}
         self._reported_addresses: Mapping[NodeId, str] = {}
         self._reported_index = 0
-        self._peers: dict[NodeId, _Peer[LinkT]] = {}
-        self._links: dict[LinkT, _AcceptedLink] = {}
+        self._peers: dict[NodeId, KnownPeer[LinkT]] = {}
+        self._links: dict[LinkT, AcceptedLink] = {}
         self._pending: dict[LinkT, None] = {}  # incoming, without a hello; the oldest first
         self._decisions: list[Decision[LinkT]] = []
 
@@ -268,8 +216,8 @@ class PeerAdmission(Generic[LinkT]):
     def _is_member(self, node: NodeId) -> bool:
         return self._membership.configuration.member(node) is not None
 
-    def _peer(self, node: NodeId) -> _Peer[LinkT]:
-        return self._peers.setdefault(node, _Peer())
+    def _peer(self, node: NodeId) -> KnownPeer[LinkT]:
+        return self._peers.setdefault(node, KnownPeer())
 
     # ------------------------------------------------------------------ the founding
 
@@ -385,11 +333,11 @@ class PeerAdmission(Generic[LinkT]):
         if self._is_out_of_date(mine, theirs):
             self._decisions.append(CloseLink(link))
             return
-        self._links[link] = _AcceptedLink(theirs)
-        peer = self._peers.pop(theirs.sender, None) or _Peer()
+        self._links[link] = AcceptedLink(theirs)
+        peer = self._peers.pop(theirs.sender, None) or KnownPeer()
         self._peers[theirs.sender] = peer  # the latest accepted is the last to be forgotten
         peer.hello = theirs
-        if _is_reachable(theirs.peer_address):
+        if is_reachable(theirs.peer_address):
             peer.address = theirs.peer_address
         self._remember(theirs)
         self._forget_non_members()
@@ -402,7 +350,7 @@ class PeerAdmission(Generic[LinkT]):
             peer.attempted_address = ""
             self._decisions += [AcceptLink(link), LinkUp(theirs.sender, theirs)]
 
-    def _replace_links(self, link: LinkT, theirs: Hello, peer: _Peer[LinkT]) -> None:
+    def _replace_links(self, link: LinkT, theirs: Hello, peer: KnownPeer[LinkT]) -> None:
         """Makes an incoming link the current one, and connects to that node if necessary."""
         node = theirs.sender
         if peer.incoming is not None:
@@ -471,16 +419,7 @@ class PeerAdmission(Generic[LinkT]):
         return [address] == self._addresses(peer)[:1]
 
     def _addresses(self, node: NodeId) -> list[str]:
-        """Where a node may listen, the likeliest address first."""
-        peer = self._peers[node]
-        hello = None if peer.incoming is None else self._links[peer.incoming].hello
-        announced = "" if hello is None else hello.peer_address
-        addresses = (
-            peer.address,
-            announced if _is_reachable(announced) else "",
-            self._given_addresses.get(node, ""),
-        )
-        return [address for address in dict.fromkeys(addresses) if address]
+        return self._peers[node].addresses(self._links, self._given_addresses.get(node, ""))
 
     def _start_connecting(self, node: NodeId) -> None:
         peer = self._peers[node]
@@ -518,7 +457,7 @@ class PeerAdmission(Generic[LinkT]):
             self._given_addresses.get(node, ""),
             self._reported_addresses.get(node, "") if is_report_current else "",
         )
-        hosts = {parse_address(address).host for address in addresses if _is_reachable(address)}
+        hosts = {parse_address(address).host for address in addresses if is_reachable(address)}
         return why_unproven(certificate, self._hello.cluster_id, node, sorted(hosts))
 
     def _refusal(
@@ -533,7 +472,7 @@ class PeerAdmission(Generic[LinkT]):
             membership=self._membership,
             remembered_data_id=remembered,
             previous=previous,
-            is_second=peer is not None and self._detect_second_process(theirs, peer, now),
+            is_second=peer is not None and peer.detect_second_process(theirs, self._links, now),
             acknowledged=acknowledged,
         )
         if reason is None:
@@ -546,26 +485,6 @@ class PeerAdmission(Generic[LinkT]):
             is_outdated=is_outdated(theirs, previous, acknowledged),
             has_data=mine.shows_data,
         )
-
-    def _detect_second_process(self, theirs: Hello, peer: _Peer[LinkT], now: int) -> bool:
-        """Whether a process runs alongside the one that was accepted before it.
-
-        It may run on a copy of the data directory, or be a restart while the loss of the earlier
-        process's links has not been noticed yet. After `COPY_CERTAIN_AFTER_US` it is a copy, and
-        stays one when the earlier process has ended.
-        """
-        previous = peer.hello
-        if previous is None or theirs.data_id != previous.data_id or theirs.life == previous.life:
-            return False
-        second = peer.second
-        if second is None or second.life != theirs.life:
-            second = _SecondProcess(theirs.life, now)
-        links = (peer.incoming, peer.outgoing)
-        if any(self._links[link].hello.life == previous.life for link in links if link is not None):
-            peer.second = second
-            second.is_copy = now - second.seen_at > COPY_CERTAIN_AFTER_US
-            return True
-        return second.is_copy
 
     def _remember(self, theirs: Hello) -> None:
         """Queues the data directory of an initial member to be stored.
@@ -594,15 +513,3 @@ class PeerAdmission(Generic[LinkT]):
             for link in (peer.incoming, peer.outgoing):
                 if link is not None:
                     self._decisions += [AbortLink(link, reason), LinkDown(node)]
-
-
-def _is_reachable(text: str) -> bool:
-    """Whether another node can connect to an announced address.
-
-    A wildcard address such as 0.0.0.0 is not reachable: a node that connected to it would reach
-    itself.
-    """
-    try:
-        return not parse_address(text).is_wildcard
-    except ValueError:
-        return False
