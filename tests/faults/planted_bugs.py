@@ -169,6 +169,7 @@ FORGOTTEN = "found term .* on its disk, where|is down: "
 REUSED = f"{FORGOTTEN}|calls are not answered|this node has numbered"
 """Or it uses the numbers of an earlier start again."""
 NOT_CUT = "has not cut off the torn tail"
+FAILED_SYNC = "after its sync had failed"
 ANY = "."
 
 FOUNDING = {
@@ -232,7 +233,7 @@ SIMULATION = {
     storage_plants.directory_not_synced: REUSED,
     storage_plants.segment_name_not_synced: REUSED,
     storage_plants.torn_tail_not_cut: NOT_CUT,
-    storage_plants.failed_sync_repeated: REUSED,
+    storage_plants.failed_sync_repeated: FAILED_SYNC,
     storage_plants.recovered_log_not_synced: REUSED,
     storage_plants.new_segment_lacks_vote: REUSED,
     storage_plants.boot_not_counted: ANY,
@@ -324,7 +325,8 @@ SLICES = {
 BROKEN_DISK = (
     "found term .* on its disk, where|is down: |this node has numbered|calls are not answered|"
     "has not noticed that its log is damaged|have different states|times in|is not on its disk|"
-    f"on the disks of|leads term .* without entry|committed another entry|without a gap|{NOT_CUT}"
+    f"on the disks of|leads term .* without entry|committed another entry|without a gap|{NOT_CUT}|"
+    f"{FAILED_SYNC}"
 )
 """A server finds something else than was synced, cannot start, or has a history of its own."""
 

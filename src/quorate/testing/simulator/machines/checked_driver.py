@@ -13,7 +13,7 @@ from quorate.testing.simulator.errors import InvariantError
 from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.disk_jobs import DiskJob, SendChunk, WriteChunk, WritePart
 from quorate.testing.simulator.machines.driver import MemoryDriver
-from quorate.testing.simulator.machines.durable_record import DurableRecord
+from quorate.testing.simulator.machines.server_disk import ServerDisk
 
 
 class AppliedState(msgspec.Struct, frozen=True):
@@ -35,7 +35,7 @@ class CheckedDriver(MemoryDriver):
         store: its open store.
         clock: the clock of its server.
         transmit: sends a message to another server.
-        record: what the disk must hold.
+        disk: the disk of the store, with the record of what it must hold.
         happened: counts events by name.
         may_send_damaged: whether the snapshot of an index that a server sends may be damaged.
         states: collects each state whose snapshot begins, and each restored state.
@@ -48,14 +48,15 @@ class CheckedDriver(MemoryDriver):
         clock: ServerClock,
         transmit: Callable[[Envelope], None],
         *,
-        record: DurableRecord,
+        disk: ServerDisk,
         happened: Counter[str],
         may_send_damaged: Callable[[NodeId, int], bool],
         states: list[AppliedState],
     ) -> None:
         super().__init__(node, store, clock, transmit)
         self._states = states
-        self._record = record
+        self._files = disk.files
+        self._record = disk.record
         self._happened = happened
         self._may_send_damaged = may_send_damaged
 
@@ -69,7 +70,11 @@ class CheckedDriver(MemoryDriver):
         super().append()
 
     def sync(self) -> None:
+        failed_syncs = self._files.failed_syncs
         super().sync()
+        if self._files.failed_syncs != failed_syncs:
+            # The loss would show only if the power failed before a snapshot covered the write.
+            raise InvariantError("a node has called a write durable after its sync had failed")
         self._record.synced()
 
     def _add_job(self, job: DiskJob) -> None:

@@ -87,6 +87,7 @@ class _Device:
     __slots__ = (
         "boots",
         "capacity",
+        "failed_syncs",
         "names",
         "next_sync_error",
         "operations_left",
@@ -97,6 +98,7 @@ class _Device:
         self.capacity = capacity
         self.names: dict[str, _Inode] = {}
         self.boots = 0
+        self.failed_syncs = 0
         self.next_sync_error: StorageError | None = None
         self.operations_left: int | None = None
         self.stops_at_sectors: int | None = None
@@ -115,6 +117,7 @@ class _Device:
         self.operate()
         error, self.next_sync_error = self.next_sync_error, None
         if error is not None:
+            self.failed_syncs += 1
             raise error
 
     def grantable(self, growth: int) -> int:
@@ -240,6 +243,11 @@ class MemoryDisk:
             if is_full
             else DiskFailedError(location, "sync", "injected I/O error")
         )
+
+    @property
+    def failed_syncs(self) -> int:
+        """How often `fail_next_sync` has taken effect."""
+        return self._device.failed_syncs
 
     def stop_after(self, operations: int) -> None:
         """Lets this many more operations that change the disk succeed, and none after them."""

@@ -238,7 +238,7 @@ class SimulatedServer:
             store,
             self.clock,
             self._transmit,
-            record=self.disk.record,
+            disk=self.disk,
             happened=self.happened,
             may_send_damaged=lambda peer, index: self._servers[peer].disk.may_send_damaged(index),
             states=self._states,
