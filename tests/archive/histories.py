@@ -4,11 +4,11 @@ import functools
 
 from tests.archive.memory_store import MemoryStore
 from tests.replica.recorded_logs.log import load
+from tests.support.configurations import configuration_of
 
 from quorate.archive.archive import Archive
 from quorate.archive.piece_file import PieceContents
 from quorate.codec.log import decode_record
-from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.restore.reader import ArchiveReader
 from quorate.restore.replay import Replay

@@ -13,13 +13,14 @@ import msgspec
 from tests.fuzz.choices import Choices
 from tests.fuzz.wire_targets import pieces_of
 from tests.node.cluster import SECOND, Client, Cluster, Packet
+from tests.support.configurations import configuration_of
 
 from quorate.codec.batch import BatchOperation, OpenSession, Submission, encode_batch
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
 from quorate.kv.formats.short_writes import Append, Delete, Put, PutMany
 from quorate.kv.machine import KeyValueMachine
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (
     AppendEntries,

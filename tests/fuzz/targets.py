@@ -21,9 +21,10 @@ from tests.fuzz import (
 )
 from tests.fuzz.wire_targets import MINE, THEIRS
 from tests.node.cluster import Cluster
+from tests.support.configurations import configuration_of
 
 from quorate.codec.peer import encode_message
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (
     AppendEntries,

@@ -1,6 +1,8 @@
 """The persister: a disk that can be copied, and read as two byte strings."""
 
-from quorate.raft.configuration import Member, NodeId, configuration_of
+from tests.support.configurations import configuration_of
+
+from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import SnapshotMetadata

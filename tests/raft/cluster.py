@@ -12,11 +12,9 @@ import random
 from typing import TypeVar
 
 import msgspec
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import (
-    NodeId,
-    configuration_of,
-)
+from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (

@@ -6,9 +6,10 @@ import itertools
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.configurations import configuration_of
 
 from quorate.raft.commitment import advanced_commit_index
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import LogStart, SnapshotMetadata

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.configurations import configuration_of
 
 from quorate.raft.configuration import (
     MAX_MEMBERS,
@@ -16,7 +17,6 @@ from quorate.raft.configuration import (
     ConfigurationError,
     Member,
     NodeId,
-    configuration_of,
 )
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import configuration_of
 from quorate.raft.delivery import Delivery
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.log import RaftLog

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import configuration_of
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.log import RaftLog
 from quorate.raft.snapshot import LogStart, SnapshotMetadata

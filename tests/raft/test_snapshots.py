@@ -11,8 +11,9 @@ import tracemalloc
 import msgspec
 import pytest
 from tests.raft.cluster import Cluster, Server, durable_state
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.leader.leader import STANDSTILL_TIMEOUTS
 from quorate.raft.leader.snapshot_transfer import MAX_BACKOFF, STUCK_AFTER_REPEATS

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import msgspec
 import pytest
+from tests.support.configurations import configuration_of
 
 from quorate.codec.batch import (
     OpenedSession,
@@ -19,7 +20,7 @@ from quorate.codec.batch import (
     encode_batch,
     encode_results,
 )
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (

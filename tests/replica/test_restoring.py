@@ -5,7 +5,9 @@ from __future__ import annotations
 import random
 import weakref
 
-from quorate.raft.configuration import NodeId, configuration_of
+from tests.support.configurations import configuration_of
+
+from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.raft.messages import InstallSnapshot
 from quorate.raft.ready import DurableState

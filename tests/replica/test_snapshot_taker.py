@@ -2,8 +2,9 @@
 
 import msgspec
 import pytest
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.settings import NEVER, SnapshotSettings

@@ -6,12 +6,12 @@ from hypothesis import strategies as st
 from tests.archive.histories import WRITER
 from tests.archive.memory_store import MemoryStore
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog
+from tests.support.configurations import configuration_of
 
 from quorate.archive.archive import Archive
 from quorate.archive.errors import NoSuchPointInTimeError
 from quorate.archive.piece_file import PieceContents
 from quorate.archive.retention import remove_old
-from quorate.raft.configuration import configuration_of
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time
 from quorate.restore.reader import ArchiveReader

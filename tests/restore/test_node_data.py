@@ -6,12 +6,13 @@ import random
 import msgspec
 import pytest
 from tests.restore.stopped_nodes import CLIENT, DATE_MS, ORDERED, command, log_of, store_log, writes
+from tests.support.configurations import configuration_of
 
 from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchPointInTimeError
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import decode_reply
 from quorate.kv.query import Query
-from quorate.raft.configuration import Member, configuration_of
+from quorate.raft.configuration import Member
 from quorate.replica.failures import ApplyError, Place
 from quorate.restore.new_cluster import write_snapshot
 from quorate.restore.node_data import NodeData

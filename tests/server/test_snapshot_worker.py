@@ -4,9 +4,10 @@ import asyncio
 import threading
 
 import pytest
+from tests.support.configurations import configuration_of
 from tests.support.event_loops import stepped
 
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.messages import InstallSnapshot
 from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata

@@ -1,6 +1,8 @@
 """Stores of node 1 of a cluster, with small segments, and small snapshots for them."""
 
-from quorate.raft.configuration import Member, NodeId, configuration_of
+from tests.support.configurations import configuration_of
+
+from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import SnapshotMetadata

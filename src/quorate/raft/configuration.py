@@ -280,8 +280,3 @@ class Membership(msgspec.Struct, frozen=True):
 
 def _by_id(members: Iterable[Member]) -> tuple[Member, ...]:
     return tuple(sorted(members, key=lambda member: member.id))
-
-
-def configuration_of(ids: Iterable[int]) -> Configuration:
-    """Makes a configuration of servers without addresses, for tests."""
-    return Configuration(voters=tuple(Member(id=NodeId(node)) for node in sorted(ids)))

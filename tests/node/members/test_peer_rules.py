@@ -5,10 +5,11 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.support.configurations import configuration_of
 from tests.wire.helpers import HELLO_OF_THE_FIRST_RELEASE, hello_of
 
 from quorate.node.cluster.peer_rules import is_outdated, member_since, refuse_reason
-from quorate.raft.configuration import Configuration, Member, Membership, NodeId, configuration_of
+from quorate.raft.configuration import Configuration, Member, Membership, NodeId
 from quorate.raft.ready import Acknowledged
 from quorate.wire.announcement import Levels
 from quorate.wire.peer_hello import decode_hello, encode_hello

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import NodeId, configuration_of
+from quorate.raft.configuration import NodeId
 from quorate.raft.follower.incoming import IncomingSnapshot
 from quorate.raft.messages import InstallSnapshot
 from quorate.raft.snapshot import SnapshotMetadata

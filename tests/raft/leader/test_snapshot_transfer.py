@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import configuration_of
 from quorate.raft.leader.snapshot_transfer import (
     MAX_BACKOFF,
     MAX_REMEMBERED_CHUNKS,

@@ -9,8 +9,8 @@ from __future__ import annotations
 import hashlib
 
 import msgspec
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import configuration_of
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
 from quorate.raft.messages import (
     AppendEntries,

@@ -15,8 +15,8 @@ from tests.storage.stores import (
     snapshot_names,
     whole,
 )
+from tests.support.configurations import configuration_of
 
-from quorate.raft.configuration import configuration_of
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
 from quorate.storage.disk import File

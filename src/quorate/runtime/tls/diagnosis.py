@@ -44,7 +44,7 @@ class Diagnosis:
         *,
         is_public: bool,
     ) -> None:
-        self._cert, self._presented = cert, presented
+        self._cert = cert
         self._ca, self._trusted = ca, trusted
         self._is_public = is_public
         self._chain = chain_of(presented, trusted)
