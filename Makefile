@@ -105,11 +105,11 @@ fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minut
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)
 
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## beside the systems that one would take in its place, in a quarter of an hour
-	$(RUN) benchmarks.speed.comparison
+	$(RUN) benchmarks.comparison
 
 bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Celery, RQ and BullMQ, also under faults, on Quorate and on Redis with Sentinel
-	$(RUN) benchmarks.speed.job_rates
-	$(RUN) benchmarks.speed.jobs
+	$(RUN) benchmarks.job_rates
+	$(RUN) benchmarks.jobs
 
 reference: $(INSTALLED)  ## generate the reference pages and the alert rules from the definitions
 	$(RUN) scripts.reference

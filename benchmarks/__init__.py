@@ -1,8 +1,13 @@
 """Measurements of Quorate; README.md lists them."""
 
+from pathlib import Path
+
 SUBJECTS = {
     "speed": "Rates and latencies of real clusters",
     "sizes": "Large data, snapshots and memory",
     "micro": "Single parts, within one process",
 }
 """The folders with programs. `harness/` has what they share."""
+
+# So `python -m benchmarks.NAME` finds a program in any of them.
+__path__ += [str(Path(__file__).with_name(folder)) for folder in SUBJECTS]

@@ -1,4 +1,4 @@
-"""`quorate bench --disk` in several processes: an upper bound for `benchmarks.speed.scaling`."""
+"""`quorate bench --disk` in several processes at once: an upper bound for `benchmarks.scaling`."""
 
 import multiprocessing
 import threading

@@ -1,6 +1,6 @@
 """Measures how long the history checker takes on one core.
 
-    python -m benchmarks.micro.checker
+    python -m benchmarks.checker
 
 The first two histories have goals. The others are hard to search: all operations on one key, many
 writes of unknown outcome, and an error at the end, so that every possible order has to be excluded.

@@ -1,6 +1,6 @@
 """Measures how the processor time of commands grows when a collection is ten times as large.
 
-    python -m benchmarks.micro.collection_growth
+    python -m benchmarks.collection_growth
 
 Commands for which Redis documents O(1) or O(log N) run on 100,000 and 1,000,000 members, those with
 O(N) on 5,000 and 50,000. A command that removes members runs together with one that adds them

@@ -1,6 +1,6 @@
 """Measures what key-space events add to a `SET`, and the table of `CLIENT TRACKING`.
 
-python -m benchmarks.micro.key_events [--keys 200000]
+python -m benchmarks.key_events [--keys 200000]
 """
 
 import argparse

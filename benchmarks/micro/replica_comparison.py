@@ -1,8 +1,8 @@
 """Measures what it costs to compare replicas, in processor time.
 
-    python -m benchmarks.micro.replica_comparison [--keys 1000000]
+    python -m benchmarks.replica_comparison [--keys 1000000]
 
-Checksums: batches of `SET` run through three nodes in this process (`benchmarks.micro.turn_cost`).
+Checksums: batches of `SET` run through three nodes in this process (`benchmarks.turn_cost`).
     Each
 batch is paired with the checksum of its entry, computed once more, and with the reports that a node
 exchanges in that time at full speed. The share is an upper bound: a real node also spends time in

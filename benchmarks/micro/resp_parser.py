@@ -1,6 +1,6 @@
 """Measures `RequestParser`, compared with hiredis, which has no limits.
 
-    python -m benchmarks.micro.resp_parser
+    python -m benchmarks.resp_parser
 
 The two parsers take turns in many short rounds, and the best round of each counts. So other load
 on the machine has little influence.

@@ -1,6 +1,6 @@
 """Measures the calls that take a snapshot of a large state while commands continue.
 
-    python -m benchmarks.micro.snapshot_walk [KEYS]
+    python -m benchmarks.snapshot_walk [KEYS]
 
 The longest call of each kind matters, because it blocks the event loop. The memory of a snapshot is
 measured too. All times are processor times, so other load on the machine has little influence.

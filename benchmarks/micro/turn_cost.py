@@ -1,6 +1,6 @@
 """Measures the Python code of a batch, at the leader and at a follower, without kernel and disk.
 
-    python -m benchmarks.micro.turn_cost [--operation SET] [--profile leader|follower] [--batch "1 x
+    python -m benchmarks.turn_cost [--operation SET] [--profile leader|follower] [--batch "1 x
     1"]
 
 Three nodes with their drivers run in this process. Their messages are encoded and decoded as usual,

@@ -1,6 +1,6 @@
 """Measures the bytes that a member of a collection takes, beside Redis.
 
-    python -m benchmarks.sizes.collection_memory [--members 200000]
+    python -m benchmarks.collection_memory [--members 200000]
 
 The members have 16 bytes, and are spread over collections of one size. Each cell has the resident
 memory of a state machine, the size that it computes for `maxmemory`, and Redis's `used_memory`.

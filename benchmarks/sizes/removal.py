@@ -1,6 +1,6 @@
 """Measures what clients notice while very many keys go at once.
 
-    python -m benchmarks.sizes.removal [--keys 1000000]
+    python -m benchmarks.removal [--keys 1000000]
 
 Three nodes serve 1,000 writes a second, at first undisturbed. Meanwhile
 

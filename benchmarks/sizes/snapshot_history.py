@@ -1,6 +1,6 @@
 """Measures memory and disk usage of each node over hundreds of snapshots.
 
-    python -m benchmarks.sizes.snapshot_history [--snapshots 400] [--svg FILE.svg]
+    python -m benchmarks.snapshot_history [--snapshots 400] [--svg FILE.svg]
 
 Three nodes have a small `--max-raft-state`, so that they take snapshots all the time, and 50
 connections overwrite the same keys. `--svg` writes a chart.

@@ -1,6 +1,6 @@
 """Measures how the leader's time is spent, in microseconds per operation, and its system calls.
 
-    python -m benchmarks.speed.budget [--seconds 5] [--only LOAD ...]
+    python -m benchmarks.budget [--seconds 5] [--only LOAD ...]
 
 py-spy samples the leader's stack under load (`make bench` installs it). Each sample belongs to the
 first stage of `STAGES` that has a function in the stack. Waiting for the disk counts, idle time

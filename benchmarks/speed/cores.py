@@ -1,6 +1,6 @@
 """Estimates what more cores, and a front end for the clients' connections, would give a leader.
 
-    python -m benchmarks.speed.cores [--rounds 7] [--seconds 0.5]
+    python -m benchmarks.cores [--rounds 7] [--seconds 0.5]
 
 A front end is a process that has the connections, and passes their requests on together. Here two
 pipelines of 100 stand in for one that has 200 connections and costs nothing. A follower is such a

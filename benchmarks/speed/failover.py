@@ -1,6 +1,6 @@
 """Measures the gap in the service after `kill -9` of the leader, and counts needless elections.
 
-    python -m benchmarks.speed.failover [--kills 10] [--minutes 10]
+    python -m benchmarks.failover [--kills 10] [--minutes 10]
 
 Clerks append without a pause, and the nodes have default settings. The gap is the longest time
 without an acknowledgement after the kill. Then the cluster is under full load for some minutes, in

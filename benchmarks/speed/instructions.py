@@ -1,11 +1,11 @@
 """Counts the instructions that the nodes execute for each load, however busy the machine is.
 
-    python -m benchmarks.speed.instructions [--against COMMIT|DIRECTORY]
-        [--checkout COMMIT|DIRECTORY] [--load LOAD ...] [--operations 500] [--functions COUNT]
+    python -m benchmarks.instructions [--against COMMIT|DIRECTORY] [--checkout COMMIT|DIRECTORY]
+        [--load LOAD ...] [--operations 500] [--functions COUNT]
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
 clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
-loads are those of `benchmarks.speed.comparison`, on 1,000 keys that exist.
+loads are those of `benchmarks.comparison`, on 1,000 keys that exist.
 
 The kernel's work is not counted, and no snapshot or heartbeat falls into so few operations. A cycle
 of Lua's collector does or does not, which moves a script's figure by some percent between versions;

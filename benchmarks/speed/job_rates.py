@@ -1,13 +1,13 @@
 """Measures the jobs per second of Celery, RQ and BullMQ, on Quorate and on Redis with two replicas.
 
-    python -m benchmarks.speed.job_rates [--rounds 10] [--seconds 3]
-        [--directory build/run/job-rates] [PROGRAM ...]
+    python -m benchmarks.job_rates [--rounds 10] [--seconds 3] [--directory build/run/job-rates]
+        [PROGRAM ...]
 
-The servers and programs are those of `benchmarks.speed.jobs`, without faults: both systems are
-found through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. A program uses
-the first node of Quorate that it asks, so there are two clusters: that node is the leader in one,
-and a follower in the other. All run together and take turns. In a turn a producer sends jobs as
-quickly as it can, and the time runs until the last job has run. The logs stay in the directory.
+The servers and programs are those of `benchmarks.jobs`, without faults: both systems are found
+through Sentinel, and Redis has `appendfsync always` but is sent no `WAITAOF`. A program uses the
+first node of Quorate that it asks, so there are two clusters: that node is the leader in one, and a
+follower in the other. All run together and take turns. In a turn a producer sends jobs as quickly
+as it can, and the time runs until the last job has run. The logs stay in the directory.
 """
 
 import argparse

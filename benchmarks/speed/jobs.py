@@ -1,7 +1,6 @@
 """Counts the jobs that Celery, RQ and BullMQ lose or repeat while servers are killed and cut off.
 
-    python -m benchmarks.speed.jobs [--jobs 20000] [--late-s 8] [--directory build/run/jobs]
-        [ROW ...]
+    python -m benchmarks.jobs [--jobs 20000] [--late-s 8] [--directory build/run/jobs] [ROW ...]
 
 `make bench-jobs` installs the programs and runs all rows. It needs Node.js, `redis-server`, and
 network name spaces, as `make machines` does. A row is named like `celery-redis`, `rq-quorate` or

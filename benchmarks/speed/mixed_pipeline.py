@@ -1,6 +1,6 @@
 """Measures a pipeline that alternates GET and SET, on three nodes with slow disks.
 
-    python -m benchmarks.speed.mixed_pipeline [PAIRS] [SYNC_MS]
+    python -m benchmarks.mixed_pipeline [PAIRS] [SYNC_MS]
 
 The pipeline is sent over one connection, first to the leader and then to a follower.
 """

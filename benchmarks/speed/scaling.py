@@ -1,12 +1,11 @@
 """Measures how writes depend on the number of connections, values, keys, sessions and nodes.
 
-    python -m benchmarks.speed.scaling [--seconds 3] [--only NAME ...] [--chart FILE.svg]
+    python -m benchmarks.scaling [--seconds 3] [--only NAME ...] [--chart FILE.svg]
 
 Each table measures one cluster (that of the nodes, one cluster per row) under a load for each row:
 writes per second, latency, and the processor time of all nodes per write. No sample begins while a
-node takes a snapshot; `benchmarks.sizes.snapshot` measures those. `--chart` draws latency over
-throughput for the number of connections. The table of values is followed by what the disk itself
-can write.
+node takes a snapshot; `benchmarks.snapshot` measures those. `--chart` draws latency over throughput
+for the number of connections. The table of values is followed by what the disk itself can write.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Measures the latency of writes under full load, snapshots included.
 
-    python -m benchmarks.speed.steady [--seconds 60] [--connections 50]
+    python -m benchmarks.steady [--seconds 60] [--connections 50]
 
 Each connection always has one write in progress.
 """

@@ -1,6 +1,6 @@
 """Measures blocked clients: what idle ones write, how soon a push reaches one, and fairness.
 
-    python -m benchmarks.speed.waiters [--idle 1000] [--jobs 120] [--rate 20]
+    python -m benchmarks.waiters [--idle 1000] [--jobs 120] [--rate 20]
 
 Jobs are pushed on the leader of three nodes. A job's time runs from sending its `RPUSH` to the
 reply of a `BLPOP`, so it includes the commit of the push. Times are medians, and the leader's share

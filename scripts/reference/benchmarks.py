@@ -12,7 +12,7 @@ INTRODUCTION = """\
 Run one from the root of a checkout, after `make compile`:
 
 ```sh
-.venv/bin/python -m benchmarks.speed.comparison --against HEAD~1
+.venv/bin/python -m benchmarks.comparison --against HEAD~1
 ```
 
 Each file begins with its options. [Performance](../docs/reference/performance.md) has the results,
@@ -23,8 +23,7 @@ and `harness/` what the programs share: the load generator, the other systems, p
 
 def row(program: Path) -> str:
     summary = (ast.get_docstring(ast.parse(program.read_bytes())) or "").partition("\n")[0]
-    folder = program.parent.name
-    return f"| [`{folder}.{program.stem}`]({folder}/{program.name}) | {summary} |\n"
+    return f"| [`{program.stem}`]({program.parent.name}/{program.name}) | {summary} |\n"
 
 
 def pages() -> dict[Path, str]:

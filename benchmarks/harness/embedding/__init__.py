@@ -1,1 +1,1 @@
-"""The processes of `benchmarks.speed.embedding`."""
+"""The processes of `benchmarks.embedding`."""

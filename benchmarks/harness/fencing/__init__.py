@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.speed.fencing`: contenders, resource, faults and verdict."""
+"""The parts of `benchmarks.fencing`: contenders, the resource, the faults, and the verdict."""

@@ -1,7 +1,7 @@
 """The forms in which a database stores values, and their computed memory.
 
 The sizes decide which write is refused at `maxmemory`. So they follow from the content alone, and
-level 5 fixes them. `python -m benchmarks.sizes.collection_memory` compares them with real memory.
+level 5 fixes them. `python -m benchmarks.collection_memory` compares them with real memory.
 """
 
 import gc
