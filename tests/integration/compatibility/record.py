@@ -15,10 +15,11 @@ from pathlib import Path
 
 import redis
 from tests.integration.compatibility.released import COMMIT, released_program
+from tests.integration.compatibility.sample_nodes import SAMPLES
 from tests.support.machines import Machines
 
-DATA = Path(__file__).with_name(f"{COMMIT}.tar.gz")
-ANSWERS = Path(__file__).with_name(f"{COMMIT}.json")
+DATA = SAMPLES / f"{COMMIT}.tar.gz"
+ANSWERS = SAMPLES / f"{COMMIT}.json"
 
 CLUSTER_ID = "released"
 KEYS = ["text", "binary \0\r\n\xff", "empty", "story", "many-1", "many-2", "tail", "gone"]

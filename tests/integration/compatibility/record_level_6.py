@@ -8,38 +8,32 @@ has every kind of data, and so has the log behind it. The answers of the release
 """
 
 import json
-import shlex
 import tarfile
 import tempfile
 from hashlib import sha1
 from pathlib import Path
 
-import redis
 from tests.integration.compatibility.released import LEVEL_6, released_program
+from tests.integration.compatibility.sample_nodes import SAMPLES, YEAR_2200_MS, Client, set_password
 from tests.support.eventually import eventually
 from tests.support.machines import Machines
 
-from quorate.client.connection.access import Access
+DATA = SAMPLES / f"{LEVEL_6}.tar.gz"
+ANSWERS = SAMPLES / f"{LEVEL_6}.json"
 
-DATA = Path(__file__).with_name(f"{LEVEL_6}.tar.gz")
-ANSWERS = Path(__file__).with_name(f"{LEVEL_6}.json")
-
-PASSWORD = "of the administrator"
-ACCESS = Access(password=PASSWORD.encode())
-_YEAR_2200_MS = 7_258_118_400_000
 _TOKEN = 90210
 
 # These are executed before the snapshot and behind it; `@` stands for `early` and for `late`.
 _WRITES = f"""
-SET @:text "some words" PXAT {_YEAR_2200_MS}
+SET @:text "some words" PXAT {YEAR_2200_MS}
 SET @:expired soon PX 1
 INCRBYFLOAT @:number 1.5
 SETBIT @:bits 100000 1
 PFADD @:distinct a b c
 RPUSH @:list a b c b
-PEXPIREAT @:list {_YEAR_2200_MS + 1}
+PEXPIREAT @:list {YEAR_2200_MS + 1}
 HSET @:hash one 1 two 2 three 3
-HPEXPIREAT @:hash {_YEAR_2200_MS + 2} FIELDS 1 two
+HPEXPIREAT @:hash {YEAR_2200_MS + 2} FIELDS 1 two
 SADD @:set {" ".join(map(str, range(600)))}
 SPOP @:set 590
 ZADD @:zset 1.5 a -inf b 1e300 c
@@ -92,31 +86,6 @@ READS = [
 ]
 
 
-class Client:
-    """Sends lines as commands, in which `|` ends a line of an argument. Replies suit JSON."""
-
-    def __init__(self, port, username="default", password=PASSWORD):
-        self._connection = redis.Connection(
-            port=port, protocol=2, username=username, password=password
-        )
-
-    def __call__(self, line):
-        self._connection.send_command(*(word.replace("|", "\n") for word in shlex.split(line)))
-        try:
-            return _as_json(self._connection.read_response())
-        except redis.ResponseError as error:
-            return {"error": str(error)}
-
-    def close(self):
-        self._connection.disconnect()
-
-
-def _as_json(reply):
-    if isinstance(reply, list):
-        return [_as_json(item) for item in reply]
-    return reply.decode("latin-1") if isinstance(reply, bytes) else reply
-
-
 def _write(client, name):
     """Returns the calls of new sessions, with their replies."""
     for line in _WRITES.replace("@", name).strip().splitlines():
@@ -134,9 +103,7 @@ def _write(client, name):
 def record(machines):
     """Runs the node; returns its data directory and the answers."""
     (node,) = machines.found(1, options=["--max-raft-state=never", "--enable-debug-command"])
-    with redis.Redis(port=node.port) as anonymous:
-        anonymous.execute_command("ACL SETUSER", "default", "resetpass", f">{PASSWORD}")
-    node.access = ACCESS
+    set_password(node)
     client = Client(node.port)
     client("CONFIG SET maxmemory 50mb")
     sessions = _write(client, "early")

@@ -1,11 +1,10 @@
 """This code opens a data directory that the release of level 6 wrote."""
 
-import contextlib
 import json
-import tarfile
 
 import pytest
-from tests.integration.compatibility.record_level_6 import ACCESS, ANSWERS, DATA, READS, Client
+from tests.integration.compatibility.record_level_6 import ANSWERS, DATA, READS
+from tests.integration.compatibility.sample_nodes import ACCESS, check_users, send, start, unpack
 from tests.support.eventually import eventually
 
 from quorate.wire.announcement import LEVELS
@@ -24,37 +23,14 @@ def node(machines):
     """The only node, on a copy of its directory and at new addresses; it does not run yet."""
     machine = machines.new(1)
     machine.access = ACCESS
-    with tarfile.open(DATA) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
-        archive.extractall(machine.directory)
+    unpack(DATA, machine.directory)
     return machine
-
-
-def start(node, answers):
-    """Returns the status when the node has applied its log."""
-
-    def status_if_caught_up():
-        status = node.status()
-        return status if status and status.last_index == status.last_applied > last else None
-
-    last = answers["last_index"]
-    node.start()
-    return eventually(status_if_caught_up, "the node has applied its log")
-
-
-def send(node, *lines, **login):
-    with contextlib.closing(Client(node.port, **login)) as client:
-        return [client(line) for line in lines]
 
 
 def check_everything(node, answers):
     assert send(node, *answers["sessions"]) == list(answers["sessions"].values())
     assert send(node, *READS) == answers["reads"]  # so nothing was executed again
-    for user, other in (("early", "late"), ("late", "early")):
-        login = {"username": user, "password": f"{user}-password"}
-        own, foreign = send(node, f"GET {user}:text", f"GET {other}:text", **login)
-        assert own == "some words"
-        assert "permissions" in foreign["error"]
+    check_users(node)
 
 
 def test_all_data_and_the_level_are_kept(node, answers):

@@ -2,12 +2,12 @@
 
 import json
 import socket
-import tarfile
 from functools import partial
 
 import pytest
 import redis
 from tests.integration.compatibility.record import ANSWERS, CLUSTER_ID, DATA, LARGE, call
+from tests.integration.compatibility.sample_nodes import unpack
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.protocol.addresses import parse_address
@@ -28,9 +28,7 @@ def answers():
 def node(machines):
     """Node 1, the only voter, on a copy of its directory and at new addresses."""
     machine = machines.new(1)
-    with tarfile.open(DATA) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
-        archive.extractall(machine.directory)
+    unpack(DATA, machine.directory)
     machine.start()
     machines.wait_until_serving([machine])
     return machine
