@@ -42,6 +42,7 @@ class Step(msgspec.Struct, frozen=True):
         results: of its operations, encoded.
         digest: the beginning of the state's digest after it.
         spent: the work on collections of its transaction (`Call.spend`), if that is recorded.
+        outputs: see `outputs.take_outputs`; in the logs from level 7 on.
     """
 
     title: str
@@ -49,6 +50,7 @@ class Step(msgspec.Struct, frozen=True):
     results: bytes
     digest: bytes
     spent: int | None = None
+    outputs: tuple[int, bytes, bytes] | None = None
 
 
 def apply(state, entry):
@@ -73,13 +75,15 @@ class Recorder:
 
     Args:
         state: a new `ReplicatedState`.
+        take_outputs: returns `Step.outputs` for the state and its last entry.
     """
 
-    def __init__(self, state):
+    def __init__(self, state, take_outputs=lambda _state, _entry: None):
         self.steps = []
         self.time_ms = 0
         self.term = 1
         self._state = state
+        self._take_outputs = take_outputs
         self._opened_at = -1
         self._session = 0
         self._next_seq = 1
@@ -92,7 +96,9 @@ class Recorder:
         """Appends an entry; returns its index."""
         entry = Entry(len(self.steps) + 1, self.term, self.time_ms, kind, data)
         record = encode_record(WriteRecord(self.term, None, (entry,)))
-        self.steps.append(Step(title, record, *apply(self._state, entry)))
+        results, digest = apply(self._state, entry)
+        outputs = self._take_outputs(self._state, entry)
+        self.steps.append(Step(title, record, results, digest, outputs=outputs))
         return entry.index
 
     def note_spent(self):
