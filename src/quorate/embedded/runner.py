@@ -109,3 +109,9 @@ class NodeRunner:
                 yield
         finally:
             self.link.detach()
+
+    def log_start(self, info: NodeInfo) -> None:
+        """Logs where the node serves."""
+        operators = f"operators on {info.client_address}" if info.client_address else "no operators"
+        ports = f"{operators} and peers on {info.peer_address}"
+        _log.info("node %d of cluster %s serves %s", self.config.node, info.cluster_id, ports)

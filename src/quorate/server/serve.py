@@ -10,6 +10,7 @@ import uvloop
 
 from quorate.kv.lua.self_check import check_lua
 from quorate.node.service import TABLE
+from quorate.protocol.status import NodeInfo
 from quorate.server.config import ServerConfig
 from quorate.server.environment import ServerEnvironment
 from quorate.server.life.cycle import LifeCycle
@@ -19,6 +20,7 @@ from quorate.server.process.memory_tuning import (
 )
 from quorate.server.process.open_files import fit_open_files
 from quorate.server.process.signals import handle_signals
+from quorate.server.process.start_log import log_address_advice, log_start
 from quorate.server.running_node import RunningNode
 from quorate.server.web.port import serving_http
 from quorate.server.web.site import Site
@@ -62,8 +64,12 @@ class _Server:
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
         config, stop = self._config, self._life.stop
+        log_address_advice(running.config, running.node.status())
         asyncio.get_running_loop().set_exception_handler(stop.handle_loop_error)
         if config.settings.levels.highest > 1:
             reuse_memory_of_large_values(config.memory.size)
         with limited_garbage_collection(), self._site.serving(running, stop):
             yield
+
+    def log_start(self, info: NodeInfo) -> None:
+        log_start(self._config, info)

@@ -40,7 +40,6 @@ from quorate.server.life.clock_exchange import reading_clocks
 from quorate.server.life.finding_log import logging_findings
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
 from quorate.server.life.host import NodeHost
-from quorate.server.life.start_log import log_address_advice, log_start, log_warnings
 from quorate.server.life.stop import StopRequest
 from quorate.server.life.upkeep import Upkeep
 from quorate.server.ports.listening import Listeners, listen
@@ -158,7 +157,7 @@ class LifeCycle:
                 cluster_id = config.initialize or await self._cluster_to_join()
                 initialize_store(config, disk, self.tls, cluster_id)
             with closing(open_store(config, self._service, disk, self.tls)) as store:
-                log_warnings(config, store)
+                _log_warnings(config, store)
                 with closing(self._new_node(store, clients, peers)) as running:
                     await self._serve(running, clients, local)
 
@@ -216,9 +215,8 @@ class LifeCycle:
             stack.push_async_callback(lambda: upkeep.stop_archiving(writes_rest=not stop.failure))
             spools = stack.enter_context(closing(SpoolSpace(config.data_dir, limits, stop.fail)))
             stack.push_async_callback(running.stop)
-            log_address_advice(config, node.status())
-            node.overview.include(upkeep)
             stack.enter_context(self._host.attached(running))
+            node.overview.include(upkeep)
             with (
                 running_tasks(*self._member_tasks(running)),
                 reading_clocks(node, running.links),
@@ -228,7 +226,7 @@ class LifeCycle:
                 async with accepting_clients(clients, local, self.tls, driver.clients, spools):
                     await running.start()
                     self.opened.set()
-                    log_start(config, node.overview.info)
+                    self._host.log_start(node.overview.info)
                     upkeep.start_archiving()
                     if running.store.identity.members:
                         await self._attend_founding(running)
@@ -263,3 +261,11 @@ class LifeCycle:
             await self.stop.run_unless_stopped(attend_founding(running, patience_s, self._access))
         except (StartError, StorageError) as error:
             self.stop.fail(error)
+
+
+def _log_warnings(config: ServerConfig, store: Store) -> None:
+    """Logs unprotected ports, and repairs of the data directory."""
+    if config.exposure:
+        log.warning("%s: %s", "insecure" if config.is_embedded else "--insecure", config.exposure)
+    for warning in store.warnings:
+        log.warning(warning)

@@ -3,6 +3,7 @@
 from contextlib import AbstractContextManager
 from typing import Protocol
 
+from quorate.protocol.status import NodeInfo
 from quorate.server.running_node import RunningNode
 
 
@@ -15,3 +16,6 @@ class NodeHost(Protocol):
         It is entered again, with a new node and an empty state, after the node was healed or has
         found that it has to rejoin.
         """
+
+    def log_start(self, info: NodeInfo) -> None:
+        """Logs that the node serves, and where."""

@@ -1,4 +1,4 @@
-"""What a node writes to its log when it starts."""
+"""What a server writes to its log when it starts."""
 
 import logging
 
@@ -8,24 +8,13 @@ from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachabl
 from quorate.node.memory_plan import MemoryPlan
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.server.config import ServerConfig
-from quorate.storage.store import Store
 from quorate.wire.resp_limits import MIB
 
 log = logging.getLogger("quorate")
 
 
-def log_warnings(config: ServerConfig, store: Store) -> None:
-    """Logs unprotected ports, and repairs of the data directory."""
-    if config.exposure:
-        log.warning("%s: %s", "insecure" if config.is_embedded else "--insecure", config.exposure)
-    for warning in store.warnings:
-        log.warning(warning)
-
-
 def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     """Logs what the operator has to do so that other nodes can reach this one."""
-    if config.is_embedded:  # it admits itself, and `embedded_config` has checked its addresses
-        return
     is_member = any(member.id == config.node for member in status.members)
     if not is_member and not config.rejoins:
         log.info(
@@ -43,11 +32,6 @@ def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
 
 def log_start(config: ServerConfig, info: NodeInfo) -> None:
     """Logs that the node serves: where, and with how much memory."""
-    if config.is_embedded:
-        operators = f"operators on {info.client_address}" if info.client_address else "no operators"
-        ports = f"{operators} and peers on {info.peer_address}"
-        log.info("node %d of cluster %s serves %s", config.node, info.cluster_id, ports)
-        return
     memory = config.memory
     log.info(
         "node %d of cluster %s serves clients on %s and peers on %s",
