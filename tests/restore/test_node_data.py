@@ -99,7 +99,7 @@ def test_a_failure_has_the_place_of_its_command(disk):
         NodeData(disk).replay(interceptor=fail_in_x)
     assert raised.value.place == X
     assert raised.value.command == NodeData(disk).command_at(X) == command("APPEND k X")
-    assert raised.value.cause.startswith("MemoryError in archive/test_node_data.py, line ")
+    assert raised.value.cause.startswith("MemoryError in restore/test_node_data.py, line ")
     for place in (Place(1, 1), Place(2, 1), Place(5, 6), Place(8, 1)):
         assert NodeData(disk).command_at(place) is None
 
