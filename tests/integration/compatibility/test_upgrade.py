@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 import redis
-from tests.integration.compatibility.released import LEVEL_2, NoHistoryError, released_program
+from tests.integration.compatibility.released import LEVEL_2
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
@@ -45,11 +45,8 @@ def test_rolling_upgrade_and_downgrade(cluster, released):
 
 
 @pytest.mark.soak
-def test_cluster_of_level_2_gets_a_later_level(tmp_path):
-    try:
-        program = released_program(tmp_path / "released", LEVEL_2)
-    except NoHistoryError as error:
-        pytest.skip(str(error))
+def test_cluster_of_level_2_gets_a_later_level(tmp_path, python_of):
+    program = (*python_of(LEVEL_2), "-m", "quorate.cli")
     with Machines(tmp_path / "machines", program, PATIENT_FOLLOWERS) as cluster:
         _upgrade(cluster, level=2)
 
