@@ -1,0 +1,71 @@
+"""The Lua code of a released level never changes, apart from comments and layout.
+
+Its instructions count as work, but only in periods of hundreds. So a recorded log can miss a change
+that moves the point at which some other script meets its limit.
+"""
+
+import re
+import zlib
+from pathlib import Path
+
+import pytest
+
+from quorate.kv import lua
+
+FOLDER = Path(lua.__file__).parent
+CHECKSUMS = {
+    "core/arguments": 4009163836,
+    "core/base": 3111869457,
+    "core/errors": 1134904256,
+    "core/guards": 2387444886,
+    "core/loading": 1762099323,
+    "core/tables": 4009884286,
+    "core/values": 1763402509,
+    "interface/calls": 336820211,
+    "interface/calls_6": 3612123856,
+    "interface/redis": 2793579380,
+    "interface/registration": 1851262121,
+    "interface/results": 1515687904,
+    "interface/results_6": 3270413674,
+    "interface/running": 1593977459,
+    "libraries/bit": 583579782,
+    "libraries/bytes": 4268497195,
+    "libraries/cjson": 2113185160,
+    "libraries/cmsgpack_6": 2002983713,
+    "libraries/format": 3414927382,
+    "libraries/json_decoder_6": 3081878980,
+    "libraries/json_encoder_6": 280992141,
+    "libraries/math": 1833271268,
+    "libraries/patterns": 4206861035,
+    "libraries/string": 4141794834,
+    "libraries/struct": 3211410124,
+    "libraries/table": 1857295311,
+    "limits/budget": 2299187521,
+    "limits/level_6": 101652049,
+    "limits/level_7": 1077315439,
+    "limits/long_calls": 433046434,
+    "limits/memory": 616130515,
+    "limits/priced_calls": 708771182,
+    "limits/removals": 3171042671,
+    "limits/shortcuts": 2279816981,
+    "limits/survey": 207527299,
+}
+PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/json_encoder"}
+"""Their conversions may change, as long as results and prices stay."""
+
+_TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")
+
+
+def checksum_of(name):
+    tokens = _TOKEN.findall((FOLDER / f"{name}.lua").read_text("utf-8"))
+    return zlib.crc32(" ".join(each for each in tokens if not each.startswith("--")).encode())
+
+
+@pytest.mark.parametrize("name", CHECKSUMS)
+def test_file_has_the_code_of_its_release(name):
+    assert checksum_of(name) == CHECKSUMS[name], "keep this file, and give a new level its own"
+
+
+def test_every_file_is_frozen_or_priced_by_formula():
+    names = {path.relative_to(FOLDER).with_suffix("").as_posix() for path in FOLDER.rglob("*.lua")}
+    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA}
