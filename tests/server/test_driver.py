@@ -21,8 +21,9 @@ from quorate.wire.resp_client import encode_command
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
-    from tests.server.conftest import LoopServer, NewServer, WatchedDisk
+    from tests.server.conftest import LoopServer, WatchedDisk
 
+    NewServer = Callable[..., LoopServer]
     Run = Callable[[Callable[[], Awaitable[None]]], None]
 
 SET = encode_command("SET", "k", "v")
