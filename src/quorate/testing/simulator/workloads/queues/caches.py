@@ -48,8 +48,8 @@ class _TrackedRead(NamedTuple):
     """A command of a tracking client.
 
     Attributes:
-        is_local: whether the node answers it from its own state. A transaction may go through the
-            log, and then a follower passes on the leader's reply before it has applied the entry.
+        is_local: whether the node answers it from its own state. `QUORATE.EXEC` is always a write,
+            so a follower may pass on the leader's reply before it has applied the entry.
         known: `Counters.known` when it was sent.
         applied: the values that the node was known to have applied by then.
     """
