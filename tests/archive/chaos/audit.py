@@ -1,5 +1,6 @@
 """Checks an archive against what was noted while it was written."""
 
+import re
 import shutil
 
 from tests.archive.chaos.writers import STORY
@@ -9,6 +10,8 @@ from tests.support.machines import Machine, Machines
 from quorate.archive.archive import find_archive
 from quorate.archive.names import format_date
 from quorate.client.clerk.blocking import Clerk
+from quorate.kv.data.tokens import MAX_LEAST_TOKEN
+from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time
 from quorate.restore.reader import ArchiveReader
 from quorate.restore.replay import Replay
 from quorate.restore.verification import verify_archive
@@ -37,7 +40,8 @@ class Audit:
         self.problems = []
         self._location = location
         self._directory = directory
-        self._findings = verify_archive(ArchiveReader(find_archive(open_store(location))))
+        self._reader = ArchiveReader(find_archive(open_store(location)))
+        self._findings = verify_archive(self._reader)
 
     def verify(self, *, first, last):
         """Runs `quorate verify`, which must find neither a gap nor damage.
@@ -107,7 +111,7 @@ class Audit:
         print(f"restored by time: {len(errors_ms)} moments, off by {errors} ms")
 
     def _restore(self, moment):
-        """Returns the restored snapshot's digest, the story that a node on it tells, its level."""
+        """Returns the restored state's digest, the story that a node on it tells, its level."""
         machine = Machine(1, self._directory / moment)
         ended = Machines.quorate(
             *("restore", self._location, f"--at={moment}", f"--data-dir={machine.data_dir}"),
@@ -119,9 +123,13 @@ class Audit:
         (path,) = machine.data_dir.glob("*.snapshot")
         with path.open("rb") as file:
             replay = Replay.of_snapshot(LocalFile(file.fileno()), str(path))
-        digest = replay.machine.digest().hex()
+        index = int(re.search(r"restored index (\d+)", ended.stdout)[1])
+        archived = replay_to_point_in_time(self._reader, PointInTime(index=index))
+        digest = archived.machine.digest().hex()
         if f"digest: {digest}\n" not in ended.stdout:
-            self.problems.append(f"the snapshot of {moment} does not have the printed digest")
+            self.problems.append(f"the state of {moment} does not have the printed digest")
+        if _digest_without_tokens(replay) != _digest_without_tokens(archived):
+            self.problems.append(f"the snapshot of {moment} does not have the archived state")
         machine.start()
         try:
             with Clerk(machine.client) as clerk:
@@ -131,6 +139,12 @@ class Audit:
             machine.kill()
         shutil.rmtree(machine.directory)
         return digest, story, replay.state.level
+
+
+def _digest_without_tokens(replay):
+    """Moves the last fencing token to its limit first, because a restore skips tokens."""
+    replay.machine.begin_history(date_ms=0, least_token=MAX_LEAST_TOKEN)
+    return replay.machine.digest()
 
 
 def _paused_ms(appends, first_ms, last_ms):
