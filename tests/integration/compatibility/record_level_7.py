@@ -143,7 +143,7 @@ def _write(client, name):
 
 
 def _evict(client):
-    """Leaves the marks of an eviction, and so much log that the archive takes a snapshot."""
+    """Leaves the marks of an eviction, and enough log for the archive to take a snapshot."""
     _succeed(client, "CONFIG SET maxmemory 1mb maxmemory-policy allkeys-lfu")
     keys = [f"cached:{number}" for number in range(20)]
     for key in keys:
