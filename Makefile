@@ -32,6 +32,8 @@ IN_PROCESS := $(RUN) pytest -n logical --dist worksteal
 WITH_PROCESSES := $(RUN) pytest -n 5 --dist loadgroup
 QUICK := not long and not machines and not soak
 LONG := long and not machines and not soak
+# Each of the five would otherwise spend seconds on collecting the other files.
+PROCESS_FILES = $$(grep -rlF --include='test_*.py' mark.processes tests | sort)
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -49,16 +51,16 @@ compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler a
 
 test: $(INSTALLED)  ## the quick tests: first within one process, then with real servers
 	$(IN_PROCESS) -m "$(QUICK) and not processes"
-	$(WITH_PROCESSES) -m "$(QUICK) and processes"
+	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(PROCESS_FILES)
 
-test-compiled: $(INSTALLED) $(COMPILED)  ## the quick tests of compiled modules, and that they do what their source does
-	$(IN_PROCESS) -m "$(QUICK) and not processes" tests/house/test_compilation.py \
+test-compiled: $(INSTALLED) $(COMPILED)  ## the tests of compiled modules, and that they do what their source does
+	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
 	    tests/client tests/lab
 
 test-long: $(INSTALLED)  ## the tests that take a second or more; their servers are compiled after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
-	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted"
+	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted" $(PROCESS_FILES)
 
 machines: $(INSTALLED)  ## tests between machines in network name spaces of their own (Linux)
 	$(RUN) pytest -n 4 --dist worksteal -m "machines and not soak"

@@ -49,6 +49,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             file_name = f"{item.path.parent.name}.{item.path.stem}"
             item.add_marker(pytest.mark.xdist_group("load" if is_load else file_name))
     limit_real_time(items)
+    check_process_files(items)
+
+
+def check_process_files(items: list[pytest.Item]) -> None:
+    """The Makefile finds these files by their text, and would skip any other in silence."""
+    for path in {item.path for item in items if item.get_closest_marker("processes")}:
+        if "mark.processes" not in path.read_text("utf-8"):
+            raise pytest.UsageError(f"{path}: write `pytest.mark.processes` in this file itself")
 
 
 def pytest_sessionstart() -> None:

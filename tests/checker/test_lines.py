@@ -64,6 +64,7 @@ def test_to_bytes_reverses_to_text(data):
     assert to_bytes(to_text(data)) == data
 
 
+@pytest.mark.long
 @given(key=st.binary(), argument=st.binary(), client=st.text())
 def test_written_line_is_read_again(key, argument, client):
     operation = Operation(client=client, kind=Kind.PUT, key=key, argument=argument, called=0.5)

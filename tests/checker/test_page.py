@@ -107,6 +107,7 @@ def test_browser_shows_the_break(browsed):
     assert "nothing explains its result" in text_of(document, "details")
 
 
+@pytest.mark.long
 def test_history_is_not_taken_for_html(browsed):
     evil = b"</script><script>document.title = 'broken'</script><b id=injected>"
     history = [

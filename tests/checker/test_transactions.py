@@ -63,6 +63,7 @@ def histories(draw):
     return history
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(histories())
 def test_agrees_with_all_orders(history):

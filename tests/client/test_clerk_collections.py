@@ -168,6 +168,7 @@ async def test_scans(one_node, clerk, key, other):
             assert sorted([item async for item in handle.scan()]) == [(n, value) for n in names]
 
 
+@pytest.mark.long
 def test_too_many_values_are_refused(clerk, key):
     with pytest.raises(CommandError):
         clerk.list(key).push_back(*[b""] * NodeLimits().max_arguments)

@@ -87,7 +87,12 @@ BUGS = [
     (replica_plants.entries_applied_again, "different states", crash),
     (plants.snapshot_index_too_low, DIFFERENT_LOGS, crash_with_snapshots),
     (snapshot_plants.snapshot_has_commit_index, DIFFERENT_LOGS, crash_with_snapshots),
-    (plants.leader_waits_for_lost_piece, "piece 1 does not arrive", receiving),
+    pytest.param(
+        plants.leader_waits_for_lost_piece,
+        "piece 1 does not arrive",
+        receiving,
+        marks=pytest.mark.long,
+    ),
     (plants.leader_never_repeats_pieces, DIFFERENT_LOGS, receiving),
     (snapshot_plants.snapshot_not_synced, FORGOTTEN, receiving),
     (plants.partial_state_installed, "different states", reading),

@@ -20,14 +20,10 @@ QUICK = {
     "simulation/old_terms_committed_by_counting",
     "simulation/follower_answers_before_sync",
     "simulation/log_not_synced",
-    "simulation/duplicates_not_detected",
-    "simulation/reads_before_first_commit",
     "simulation/snapshot_lacks_sessions",
     "upgrade/keys_expire_by_own_clock",
     "users/only_the_receiving_node_checks",
     "collections/spop_by_own_chance",
-    "slices/read_enters_an_open_entry",
-    "redis/batch_sent_again_with_new_numbers",
     "founding/empty_node_votes_for_any_member",
     "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
@@ -41,6 +37,8 @@ LONG = {
     "simulation/pieces_of_snapshots_mixed",
     "simulation/log_dropped_before_snapshot_synced",
     "simulation/older_snapshot_installed",
+    "simulation/reads_before_first_commit",
+    "simulation/duplicates_not_detected",
     "churn/two_changes_at_once",
     "churn/removed_servers_cause_elections",
     "churn/late_order_executed",
@@ -53,8 +51,13 @@ LONG = {
     "coordination/feed_lacks_expiries",
     "upgrade/times_to_live_start_anew_at_elections",
     "upgrade/time_stands_still_in_elections",
+    "slices/read_enters_an_open_entry",
+    "redis/batch_sent_again_with_new_numbers",
 }
-"""These run in `make test-long`: other checks find them. `make soak` runs the rest."""
+"""These run in `make test-long`: they take longer, or other checks find them.
+
+`make soak` runs the rest.
+"""
 
 
 def marks_of(name):
@@ -85,6 +88,7 @@ def test_run_passes_without_its_bug(bug_id):
     check_passes(BUGS[bug_id].run, BUGS[bug_id].seed)
 
 
+@pytest.mark.long
 def test_replaced_entries_are_noticed():
     """Random runs do not find this bug.
 

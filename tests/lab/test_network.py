@@ -163,6 +163,7 @@ async def test_failing_calls_do_not_delay_later_ones(world):
     assert world.network.count(99) == 1
 
 
+@pytest.mark.long
 @on_both_clocks
 @in_world
 async def test_call_fails_soon_after_server_is_deleted(world):

@@ -400,6 +400,7 @@ def test_large_value_is_read_in_slices(cluster):
     assert f"({65 * 2**20} bytes)" in str(error)
 
 
+@pytest.mark.long
 def test_no_plain_write_runs_when_its_client_may_send_it_again():
     """Slow writes waited for each other. Those that ran after 5 s were executed twice."""
     cluster = Cluster(size=1, timer=Budget(80))

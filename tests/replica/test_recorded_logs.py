@@ -52,7 +52,7 @@ def restarted(state):
     return copy
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize("settings", SETTINGS)
 @pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
 def test_log_gives_the_same_digests(level, settings, restarts):

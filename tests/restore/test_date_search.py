@@ -88,6 +88,7 @@ def test_time_after_a_boot_with_wrong_clocks_is_refused(snapshots):
     assert (index, remark[:8]) == (6, "warning:")
 
 
+@pytest.mark.long
 @SNAPSHOTS
 def test_times_before_the_error_and_after_the_correction_are_exact(snapshots):
     log = after_wrong_boot()

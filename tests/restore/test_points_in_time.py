@@ -40,7 +40,8 @@ def spans_of(findings):
     return [(span.first.index, span.last.index) for span in findings.spans]
 
 
-@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6])
+@pytest.mark.long
+@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6, 7])
 def test_log_of_each_level_is_restored_and_verified(level):
     last = history_of(level).last
     archived = Archived(level, pieces=in_tens(last), snapshots=[last // 3, last // 2])

@@ -14,6 +14,7 @@ afterwards it has the same state as the others.
 
 from itertools import product
 
+import pytest
 from tests.simulation.cluster import MS, SECOND, settings, started, value_at
 
 from quorate.raft.settings import Settings
@@ -86,6 +87,7 @@ def test_node_dies_receiving_a_snapshot():
         load.check()
 
 
+@pytest.mark.long
 def test_node_dies_reading_a_snapshot():
     load = Load()
     hits = 0

@@ -250,6 +250,7 @@ def test_unanswered_commands_were_not_executed(cluster):
             assert executed == [b"%d" % number for number in range(count)]
 
 
+@pytest.mark.long
 def test_idle_clients_delay_no_stop(cluster):
     serve(cluster)
     host, _, port = cluster.servers[0].rpartition(":")
@@ -273,6 +274,7 @@ def slow_client(server):
         yield
 
 
+@pytest.mark.long
 def test_a_stopping_leader_hands_over_first(tmp_path):
     with LocalCluster.create(tmp_path / "cluster", serve_options=PATIENT) as cluster:
         cluster.start()
@@ -291,6 +293,7 @@ def test_a_stopping_leader_hands_over_first(tmp_path):
         assert "ending before all clients have what they wait for" in log
 
 
+@pytest.mark.long
 def test_a_slow_client_keeps_no_other_waiting(cluster):
     """Their connections are closed, so that they can go to another node."""
     serve(cluster)

@@ -99,6 +99,7 @@ def test_with_rejoin_all_members_must_answer():
     assert cluster.has_leader
 
 
+@pytest.mark.long
 def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
     """Node 3 led term 1 a second time, with the vote of node 2 that had lost its disk."""
     cluster = Founders(rejoin=True)

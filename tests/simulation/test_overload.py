@@ -6,6 +6,7 @@ from quorate.testing.simulator.run import draw_options
 from quorate.testing.simulator.world import World
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [467, 966])
 def test_repetitions_do_not_outgrow_a_slow_log(seed):
     """Followers repeated their proposals every 200 ms, faster than the leader committed them."""

@@ -57,6 +57,7 @@ def turning_points(recording):
 # ---------------------------------------------------------------------- a run
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("churn", [False, True])
 def test_recording_changes_nothing(*, churn):
     report, _ = recorded(SEED, churn=churn)

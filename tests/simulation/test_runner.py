@@ -114,6 +114,7 @@ def test_no_fault_continues_after_healing(seed, monkeypatch):
 
 
 # ---------------------------------------------------------------------- what is counted
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_rare_events_are_counted_in_a_run():
     functions = [getattr(event.owner, event.function) for event in RARE_EVENTS]
@@ -128,6 +129,7 @@ def test_names_are_unique():
     assert len(set(KINDS)) == len(KINDS)
 
 
+@pytest.mark.long
 def test_counting_changes_nothing():
     assert World(OPTIONS).run() == result_of(OPTIONS).report
 
@@ -187,6 +189,7 @@ def test_memory_leak_is_a_failure(monkeypatch):
     assert "is idle, has" in simulate(changed(seconds=10)).failure.text
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_objects_of_a_node_are_counted():
     world = World(OPTIONS)

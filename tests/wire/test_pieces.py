@@ -177,6 +177,7 @@ def test_first_release_gets_whole_frames():
     assert old.take_output(0) == b""
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(1, 60_000), min_size=1, max_size=5), st.randoms(use_true_random=False))
 def test_pieces_in_any_chunks(sizes, rng):
     a, b = connected(MIB)

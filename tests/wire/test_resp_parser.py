@@ -123,6 +123,7 @@ MALFORMED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("data", "requests"), WELL_FORMED.values(), ids=WELL_FORMED.keys())
 def test_valid_requests(data, requests):
     assert parse([data]) == (requests, None)

@@ -38,6 +38,7 @@ def run_once(directory, *options):
         running.stop()
 
 
+@pytest.mark.long
 def test_stop_and_start_again(tmp_path):
     directory, base_port = tmp_path / "new" / "cluster", free_base_port()
     servers = ",".join(f"127.0.0.1:{base_port + node}" for node in range(3))
@@ -79,6 +80,7 @@ def test_max_raft_state_reaches_the_nodes(tmp_path):
         eventually(has_short_log, "a snapshot has replaced the log")
 
 
+@pytest.mark.long
 def test_new_cluster_has_the_latest_level(tmp_path):
     options = ("--base-port", free_base_port(), "--nodes", 1)
     with up("--dir", tmp_path, *options) as running:
@@ -229,6 +231,7 @@ def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
         second.stop()
 
 
+@pytest.mark.long
 def test_page_is_served_even_if_its_usual_port_is_taken(tmp_path):
     base_port = free_base_port()
     with contextlib.ExitStack() as stack:

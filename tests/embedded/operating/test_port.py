@@ -16,6 +16,7 @@ from quorate.replica import SimpleMachine
 from quorate.runtime.tls_settings import TlsSettings
 
 
+@pytest.mark.long
 async def test_nothing_but_the_programs_calls_reaches_its_machine(fleet):
     """A server would write its password and its limit, and a backup begins with a read."""
     seen = []

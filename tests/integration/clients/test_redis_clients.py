@@ -140,6 +140,7 @@ def test_inline_commands(shared_cluster, node):
 # --------------------------------------------------------------------- redis-py
 
 
+@pytest.mark.long
 def test_redis_py_finds_a_living_node_by_sentinel(shared_cluster):
     closed = socket.socket()  # bound, but it does not listen
     closed.bind(("127.0.0.1", 0))

@@ -69,6 +69,7 @@ def test_node_starts_on_the_directory(node, answers):
     check_locks_and_feeds_continue(node, answers)
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("source", ["backup.tar", "archive"])
 def test_cluster_is_restored(machines, node, stored, answers, source):

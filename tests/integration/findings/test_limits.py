@@ -9,6 +9,7 @@ from tests.support.cluster import Cluster
 pytestmark = pytest.mark.processes
 
 
+@pytest.mark.long
 def test_memory_unprotected(tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster:
         cluster.start()

@@ -53,6 +53,7 @@ def connect():
         yield connect
 
 
+@pytest.mark.long
 @needs_redis()
 @given(steps=st.lists(st.tuples(st.sampled_from([0, 1, 1]), lines), max_size=25))
 def test_same_as_redis(connect, steps):

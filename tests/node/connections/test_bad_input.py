@@ -177,6 +177,7 @@ def connect():
     return cluster, cluster.leader.connect()
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 2)
 @given(requests=st.lists(requests, max_size=8))
 def test_each_request_has_one_answer(requests):

@@ -303,6 +303,7 @@ class Model:
                 self.expected.append(b"PONG")
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 10)
 @given(seed=st.integers(0, 2**32))
 def test_pipelines_through_lost_messages(seed):

@@ -336,6 +336,7 @@ def test_the_period_is_set_kept_in_snapshots_and_turned_off():
     assert ask(cluster, "CONFIG", "GET", "compare-period-s") == [b"compare-period-s", b"0"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts_all", [True, False])
 def test_restarts_do_not_put_the_period_off(restarts_all):
     cluster = start()
@@ -347,6 +348,7 @@ def test_restarts_do_not_put_the_period_off(restarts_all):
     assert len(rounds_within(cluster, 25, disturb)) >= 2
 
 
+@pytest.mark.long
 def test_a_node_that_is_not_compared_says_so():
     cluster = start()
     ask(cluster, "CONFIG", "SET", "compare-period-s", 2)

@@ -116,6 +116,7 @@ async def test_a_half_closed_client_gets_its_error(new_server):
         assert server.failure is None
 
 
+@pytest.mark.long
 async def test_closed_connections_free_their_memory(new_server, traced):
     async def come_and_go(server):
         async with contextlib.AsyncExitStack() as stack:

@@ -410,6 +410,7 @@ async def accept_by_hand(listening: socket.socket, hello: Hello):
     return accepted, connection
 
 
+@pytest.mark.long
 async def test_a_slow_reader_loses_messages(members):
     one = Peer(ONE, members)
     message = Forward(1, 1, bytes(8 * MIB))
