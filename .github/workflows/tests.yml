@@ -1,4 +1,4 @@
-# The linters, and the quick tests on the source and on the compiled core.
+# The linters, and the tests on the source and on the compiled core.
 # Tests that need another program, such as Redis or Chromium, are skipped where it is missing.
 name: tests
 
@@ -49,7 +49,6 @@ jobs:
       - name: Test the compiled core
         run: make test-compiled
       - name: Run the long tests, on compiled servers
-        if: matrix.python == '3.11' || matrix.python == '3.14'
         run: make test-long
       - name: Test the lowest versions of the dependencies
         if: matrix.python == '3.11'

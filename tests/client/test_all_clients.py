@@ -276,7 +276,6 @@ def test_waits_and_subscriptions_use_the_login(secure, connect, as_app):
         assert client.receive() == b"b"
 
 
-@pytest.mark.long
 def test_write_in_an_outage_is_never_executed_and_the_login_is_repeated(secure, as_app):
     options = as_app | {"username": "counter", "retry_timeout": 0.1}
     with all_clients(secure.servers, **options) as clients:
