@@ -10,7 +10,9 @@ from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.kv.data.events.stream import RELEASED_AT_ONCE
 from quorate.node.limits import NodeLimits
+from quorate.raft.entry import EntryKind
 from quorate.raft.settings import Settings
+from quorate.replica.replica import EXPIRY_INTERVAL_US
 from quorate.replica.settings import SnapshotSettings
 
 TURN_US = 20_000
@@ -97,7 +99,11 @@ def test_long_write_costs_no_election_and_is_in_the_log_once(cluster, role):
     assert reply[-1] == b"OK"
     assert cluster.now - began > SECOND
     assert {server.node.raft.current_term for server in cluster.up} == {term}
-    assert leader.node.raft.last_index == last_index + 1
+    raft = leader.node.raft
+    write, *others = map(raft.entry_at, range(last_index + 1, raft.last_index + 1))
+    assert write.kind is EntryKind.DATA
+    assert {entry.kind for entry in others} == {EntryKind.NO_OP}  # for keys that may expire
+    assert len(others) <= (cluster.now - began) // EXPIRY_INTERVAL_US
 
 
 def test_open_entry_is_not_seen(cluster):
@@ -368,6 +374,7 @@ def test_large_reply_to_a_write_has_slices_of_its_own():
     leader = cluster.run_until_led()
     for key in ("list", "other"):
         await_replies(cluster, sending(leader, encode("RPUSH", key, *["x"] * 20_000)))
+    cluster.settle()
     sending(leader, encode("LRANGE", "other", 0, -1) * 30)
     client = sending(leader, encode("LPOP", "list", 20_000))
     apply_next_entry(cluster, 1)
@@ -384,7 +391,9 @@ def test_node_works_for_as_long_as_one_entry_takes(cluster, role):
     step_until(cluster, lambda: is_busy(server))
     began = cluster.now
     reader = sending(server, encode("GET", "b"))
-    step_until(cluster, lambda: cluster.now > began + 11 * SECOND, 40_000)
+    while cluster.now <= began + 11 * SECOND:
+        for turn_us in (80_000, 0, 0):  # a follower spends two turns on an entry that arrives
+            cluster.step(turn_us)
     assert is_busy(server)
     assert server.node.replica.is_working(cluster.now)
     assert await_replies(cluster, reader) == [b"1"]

@@ -116,6 +116,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._restore_from: SnapshotMetadata | None = None
         self._keys_may_expire = self._in_use.state.latest_level >= Since.DATES
         self._next_deadline_ms: int | None = None  # as of the last `take_reports`
+        self._is_behind = False  # as of then too: a leader has committed entries to apply
         self._next_expiry_at = 0
         self._last_index_at_expiry = 0
         self._submissions = Submissions(raft, limits or ReplicaLimits())
@@ -239,12 +240,25 @@ class Replica(Generic[QueryT, ResultT]):
         self._submissions.interrupt_if_deposed()
         if self.state.is_entry_open or self._is_holding:
             self._raft.postpone_forwards(now)
-        if self._keys_may_expire and not self.state.is_entry_open:
-            self._next_deadline_ms = self.state.next_deadline_ms
+        if self._keys_may_expire:
+            self._note_next_deadline()
         reports = self._submissions.take_outcomes()
         reports.extend(reads)
         reports.extend(self._reads_before_writes.take_answered())
         return reports
+
+    def _note_next_deadline(self) -> None:
+        """Notes when the next key expires.
+
+        A leader that is behind its log has to assume that one soon does: its followers may have
+        applied more, and answer reads of keys that it does not know yet.
+        """
+        raft, state = self._raft, self.state
+        self._is_behind = raft.is_leader and state.last_applied < raft.commit_index
+        if self._is_behind:
+            self._next_deadline_ms = raft.last_time_ms + EXPIRY_INTERVAL_US // 1000
+        elif not state.is_entry_open:
+            self._next_deadline_ms = state.next_deadline_ms
 
     @property
     def _is_holding(self) -> bool:
@@ -455,7 +469,7 @@ class Replica(Generic[QueryT, ResultT]):
         due = self._expiry_deadline()
         if due is None or now < due:
             return
-        if self.state.is_entry_open or self._is_holding:  # the deadline after this one is unknown
+        if self._is_behind or self.state.is_entry_open:  # the next deadline is unknown
             self._next_expiry_at = now + EXPIRY_INTERVAL_US
             self._raft.propose(b"", now, kind=EntryKind.NO_OP)
         else:
