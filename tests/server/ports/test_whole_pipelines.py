@@ -102,9 +102,13 @@ async def test_a_full_spool_does_not_concern_a_client_that_has_sent_all(new_serv
         for _ in range(2):  # the node pauses the client when it gets the second part
             await send(client, GET_LARGE * 10)
             await until_idle(server)
-        await send(client, encode_command("QUIT"))
-        is_complete = await read_to_the_end(client) == LARGE_REPLY * 20 + b"+OK\r\n"
+        reader, writer = await asyncio.open_connection(sock=client)
+        is_complete = await reader.readexactly(20 * len(LARGE_REPLY)) == LARGE_REPLY * 20
         assert is_complete
+        writer.write(encode_command("PING"))  # any earlier, it would need room in the spool
+        assert await reader.readline() == b"+PONG\r\n"
+        writer.close()
+        await writer.wait_closed()
 
 
 @pytest.mark.long
