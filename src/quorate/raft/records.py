@@ -59,12 +59,13 @@ class SentReadIndex(msgspec.Struct, gc=False):
 
 
 class SentForward(msgspec.Struct, frozen=True, gc=False):
-    """A `Forward` request in flight."""
+    """A `Forward` request in flight. A busy leader postpones its expiry to `latest_at` at most."""
 
     ticket: int
     leader: NodeId
     term: int
     expires_at: int
+    latest_at: int
 
 
 class TransferProgress(msgspec.Struct, frozen=True, gc=False):

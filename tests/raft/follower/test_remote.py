@@ -166,6 +166,16 @@ def test_timeout_follows_answers(desk, answered_after, timeout):
     assert time_out(desk, 100_000) == timeout
 
 
+@pytest.mark.parametrize(("size", "lost_at"), [(0, 16_000), (1000, 80_000)])
+def test_a_busy_leader_does_not_postpone_a_proposal_for_ever(desk, size, lost_at):
+    desk.calls.forward(71, LEADER, 1, bytes(size), now=0)
+    for now in range(0, lost_at, 500):
+        desk.calls.postpone_forwards(now)
+        assert desk.calls.expire_forwards(LEADER, 1, now) == []
+    assert desk.calls.deadline() == lost_at
+    assert desk.calls.expire_forwards(LEADER, 1, lost_at) == [ForwardLost(71)]
+
+
 def test_new_term_begins_with_shortest_timeout(desk):
     answer_late(desk, 0)
     assert time_out(desk, 100_000, term=2) == 1000

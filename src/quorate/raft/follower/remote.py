@@ -8,6 +8,9 @@ A proposal that times out is repeated, and a leader that is only slow appends bo
 fixed timeout its log could grow faster than it commits, for ever. So the timeout doubles with each
 answer that comes too late, and an answer in time sets it to twice the time that it took. Lost
 messages change nothing, so that a command gets three attempts in its default time.
+
+While the leader is busy with large messages or long commands, the timeout is postponed. That has
+a limit too: the leader may always be busy with those of others, and the proposal really be lost.
 """
 
 from collections import deque
@@ -31,6 +34,8 @@ MAX_TIMED_OUT: Final = 1024
 """How many proposals that have timed out are remembered, to recognise late answers."""
 MAX_FORWARD_BACKOFF: Final = 16
 """The timeout of forwarded proposals grows to at most this multiple of `forward_timeout_us`."""
+POSTPONEMENT_US_PER_BYTE: Final = 64
+"""A proposal may be postponed by this much more: enough for eight transfers at 1 Mbit/s."""
 
 
 class RemoteCalls:
@@ -119,7 +124,9 @@ class RemoteCalls:
         extra_us = len(data) // SLOWEST_DISK_BYTES_PER_US if is_large else 0
         self._forward_timeout_us = self._shortest_timeout_us + extra_us
         expires_at = now + self._forward_timeout_us
-        self._forwards[request_id] = SentForward(ticket, leader, term, expires_at)
+        longest_us = MAX_FORWARD_BACKOFF * self._shortest_timeout_us
+        latest_at = now + longest_us + len(data) * POSTPONEMENT_US_PER_BYTE
+        self._forwards[request_id] = SentForward(ticket, leader, term, expires_at, latest_at)
         self._outbox.send(leader, Forward(request_id, term, data))
 
     def forward_answered(self, answer: ForwardAnswer, now: int) -> list[ForwardOutcome]:
@@ -145,17 +152,19 @@ class RemoteCalls:
         oldest = next(iter(self._forwards.values()))
         if (oldest.leader, oldest.term) != (leader, term):
             return self.lose_forwards()
-        if now < self._forwards_kept_until:
-            return []
         lost: dict[int, ForwardOutcome] = {}
         for request_id, forwarded in self._forwards.items():
-            if forwarded.expires_at + self._backoff_us > now:
+            if self._lost_at(forwarded) > now:
                 break
             lost[request_id] = ForwardLost(forwarded.ticket)
         for request_id in lost:
             del self._forwards[request_id]
         self._timed_out += lost
         return list(lost.values())
+
+    def _lost_at(self, forwarded: SentForward) -> int:
+        postponed_to = min(self._forwards_kept_until, forwarded.latest_at)
+        return max(forwarded.expires_at + self._backoff_us, postponed_to)
 
     def _set_timeout(self, timeout_us: int) -> None:
         shortest_us = self._shortest_timeout_us
@@ -181,4 +190,4 @@ class RemoteCalls:
         if not self._forwards:
             return due
         oldest = next(iter(self._forwards.values()))
-        return earliest(due, max(oldest.expires_at + self._backoff_us, self._forwards_kept_until))
+        return earliest(due, self._lost_at(oldest))
