@@ -7,6 +7,7 @@ Heartbeats waited behind a value, followers stood for election, and each new lea
 import itertools
 
 import pytest
+from tests.node.cluster import encode
 from tests.simulation.cluster import SECOND, settings, started
 
 from quorate.raft.core import Raft
@@ -65,3 +66,35 @@ def test_without_pieces_they_do(monkeypatch):
     monkeypatch.setattr(Raft, "sign_of_life", lambda *_arguments: None)
     leaders, copies = count_leaders_and_copies(monkeypatch, 3, 10)
     assert leaders > 1 or copies > 1
+
+
+class Connection:
+    """A client of one server that sends one command and keeps the reply."""
+
+    def __init__(self, server, *command):
+        self.reply = b""
+        connection = server.driver.open_connection(self, "")
+        server.node.gateway.clients.client_data(connection, encode(*command), server.clock.now)
+
+    def send_to_client(self, data):
+        self.reply += bytes(data)
+
+
+@pytest.mark.parametrize("writers", [1, 8])
+def test_forwarded_writes_get_through_behind_minutes_of_large_values(writers):
+    cluster = started(3, settings=settings(segment_size=4 * MEGABYTE))
+    follower = next(each for each in cluster.servers.values() if each is not cluster.leader)
+    Connection(follower, "SET", "count", 0)
+    cluster.run(SECOND)
+    cluster.network.limit_speed(list(itertools.permutations(cluster.servers, 2)), MBIT)
+    for _ in range(writers):
+        Connection(cluster.leader, "SET", "large", bytes(3 * MEGABYTE))
+    cluster.run(SECOND)
+    small = Connection(follower, "INCR", "count")
+    cluster.run(SECOND // 2)
+    large = Connection(follower, "SET", "large", bytes(2 * MEGABYTE))
+    for _ in range(600):
+        if small.reply and large.reply:
+            break
+        cluster.run(SECOND)
+    assert (small.reply, large.reply) == (b":1\r\n", b"+OK\r\n")

@@ -59,7 +59,7 @@ class SentReadIndex(msgspec.Struct, gc=False):
 
 
 class SentForward(msgspec.Struct, frozen=True, gc=False):
-    """A `Forward` request in flight. A busy leader postpones its expiry to `latest_at` at most."""
+    """A `Forward` request in flight. `latest_at` limits how long a busy leader postpones it."""
 
     ticket: int
     leader: NodeId

@@ -176,6 +176,15 @@ def test_a_busy_leader_does_not_postpone_a_proposal_for_ever(desk, size, lost_at
     assert desk.calls.expire_forwards(LEADER, 1, lost_at) == [ForwardLost(71)]
 
 
+@pytest.mark.parametrize(("term", "waits"), [(1, 16_000 + 2 * 500_000), (2, 16_000)])
+def test_a_late_answer_lets_a_busy_leader_postpone_for_longer(desk, term, waits):
+    time_out(desk, 0)
+    assert desk.calls.forward_answered(ForwardAnswer(1, 1, b"late"), now=500_000) == []
+    desk.calls.forward(72, LEADER, term, b"", now=600_000)
+    desk.calls.postpone_forwards(10_000_000)
+    assert desk.calls.deadline() == 600_000 + waits
+
+
 def test_new_term_begins_with_shortest_timeout(desk):
     answer_late(desk, 0)
     assert time_out(desk, 100_000, term=2) == 1000

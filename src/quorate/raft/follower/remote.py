@@ -11,9 +11,10 @@ messages change nothing, so that a command gets three attempts in its default ti
 
 While the leader is busy with large messages or long commands, the timeout is postponed. That has
 a limit too: the leader may always be busy with those of others, and the proposal really be lost.
+The limit grows with the time that the last answer took, without a bound. Otherwise no answer would
+come in time on a line that is slow enough, and the copies would keep it that slow.
 """
 
-from collections import deque
 from typing import Final
 
 from quorate.raft.configuration import NodeId
@@ -58,7 +59,8 @@ class RemoteCalls:
         self._forward_timeout_us = settings.forward_timeout_us  # of the last one
         self._backoff_us = 0  # added to the timeout of all proposals in flight
         self._backoff_term = 0
-        self._timed_out: deque[int] = deque(maxlen=MAX_TIMED_OUT)  # ids without an answer
+        self._last_answer_us = 0  # how long it took, in time or not
+        self._timed_out: dict[int, SentForward] = {}  # still without an answer
 
     # ------------------------------------------------------------------ reads
 
@@ -117,7 +119,7 @@ class RemoteCalls:
     def forward(self, ticket: int, leader: NodeId, term: int, data: bytes, now: int) -> None:
         """Sends proposals to the leader."""
         if term != self._backoff_term:
-            self._backoff_term, self._backoff_us = term, 0
+            self._backoff_term, self._backoff_us, self._last_answer_us = term, 0, 0
             self._timed_out.clear()
         request_id = self._outbox.take_id()
         is_large = len(data) > self._large_entry_bytes
@@ -133,14 +135,14 @@ class RemoteCalls:
         """Returns the outcome of a forwarded proposal, unless it was reported as lost before."""
         forwarded = self._forwards.pop(answer.id, None)
         if forwarded is None:
-            if answer.id in self._timed_out:
-                self._timed_out.remove(answer.id)
+            if (late := self._timed_out.pop(answer.id, None)) is not None:
+                self._last_answer_us = self._took_us(late, now)
                 self._set_timeout(2 * (self._shortest_timeout_us + self._backoff_us))
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
-        took_us = now - forwarded.expires_at + self._shortest_timeout_us
-        self._set_timeout(2 * took_us)
+        self._last_answer_us = self._took_us(forwarded, now)
+        self._set_timeout(2 * self._last_answer_us)
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
     def expire_forwards(self, leader: NodeId | None, term: int, now: int) -> list[ForwardOutcome]:
@@ -158,12 +160,18 @@ class RemoteCalls:
                 break
             lost[request_id] = ForwardLost(forwarded.ticket)
         for request_id in lost:
-            del self._forwards[request_id]
-        self._timed_out += lost
+            self._timed_out[request_id] = self._forwards.pop(request_id)
+            if len(self._timed_out) > MAX_TIMED_OUT:
+                del self._timed_out[next(iter(self._timed_out))]
         return list(lost.values())
 
+    def _took_us(self, forwarded: SentForward, now: int) -> int:
+        """How long an answer took, beyond the time that a large proposal gets for the disk."""
+        return max(0, now - forwarded.expires_at + self._shortest_timeout_us)
+
     def _lost_at(self, forwarded: SentForward) -> int:
-        postponed_to = min(self._forwards_kept_until, forwarded.latest_at)
+        latest_at = forwarded.latest_at + 2 * self._last_answer_us
+        postponed_to = min(self._forwards_kept_until, latest_at)
         return max(forwarded.expires_at + self._backoff_us, postponed_to)
 
     def _set_timeout(self, timeout_us: int) -> None:
