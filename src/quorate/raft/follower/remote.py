@@ -15,6 +15,7 @@ The limit grows with the time that the last answer took, without a bound. Otherw
 come in time on a line that is slow enough, and the copies would keep it that slow.
 """
 
+from collections import deque
 from typing import Final
 
 from quorate.raft.configuration import NodeId
@@ -59,8 +60,9 @@ class RemoteCalls:
         self._forward_timeout_us = settings.forward_timeout_us  # of the last one
         self._backoff_us = 0  # added to the timeout of all proposals in flight
         self._backoff_term = 0
-        self._last_answer_us = 0  # how long it took, in time or not
-        self._timed_out: dict[int, SentForward] = {}  # still without an answer
+        self._last_answer_us = 0  # how long it took, at least
+        self._timed_out: deque[int] = deque(maxlen=MAX_TIMED_OUT)  # ids without an answer
+        self._last_expiry = 0  # of the newest of them: a late answer is to that or an older one
 
     # ------------------------------------------------------------------ reads
 
@@ -135,13 +137,14 @@ class RemoteCalls:
         """Returns the outcome of a forwarded proposal, unless it was reported as lost before."""
         forwarded = self._forwards.pop(answer.id, None)
         if forwarded is None:
-            if (late := self._timed_out.pop(answer.id, None)) is not None:
-                self._last_answer_us = self._took_us(late, now)
+            if answer.id in self._timed_out:
+                self._timed_out.remove(answer.id)
+                self._last_answer_us = self._took_us(self._last_expiry, now)
                 self._set_timeout(2 * (self._shortest_timeout_us + self._backoff_us))
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
-        self._last_answer_us = self._took_us(forwarded, now)
+        self._last_answer_us = self._took_us(forwarded.expires_at, now)
         self._set_timeout(2 * self._last_answer_us)
         return [ForwardAnswered(forwarded.ticket, answer.data)]
 
@@ -160,14 +163,13 @@ class RemoteCalls:
                 break
             lost[request_id] = ForwardLost(forwarded.ticket)
         for request_id in lost:
-            self._timed_out[request_id] = self._forwards.pop(request_id)
-            if len(self._timed_out) > MAX_TIMED_OUT:
-                del self._timed_out[next(iter(self._timed_out))]
+            self._last_expiry = self._forwards.pop(request_id).expires_at
+        self._timed_out += lost
         return list(lost.values())
 
-    def _took_us(self, forwarded: SentForward, now: int) -> int:
+    def _took_us(self, expires_at: int, now: int) -> int:
         """How long an answer took, beyond the time that a large proposal gets for the disk."""
-        return max(0, now - forwarded.expires_at + self._shortest_timeout_us)
+        return max(0, now - expires_at + self._shortest_timeout_us)
 
     def _lost_at(self, forwarded: SentForward) -> int:
         latest_at = forwarded.latest_at + 2 * self._last_answer_us
