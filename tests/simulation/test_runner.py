@@ -208,6 +208,12 @@ def test_objects_of_a_node_are_counted():
         check_memory(NodeId(1), node, keys=20)
 
 
+@pytest.mark.long
+def test_a_key_may_outlive_its_deadline_while_commits_stall():
+    """The entry for an earlier deadline waits a second for a majority, with writes behind it."""
+    World(draw_options(83080, seconds=60, redis_clients=True)).run()
+
+
 def test_unnoticed_damage_is_a_failure():
     server = started().followers[1]  # where the drawn byte is one that this bug overlooks
     with pytest.MonkeyPatch.context() as patches:

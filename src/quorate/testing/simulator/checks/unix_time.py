@@ -241,8 +241,10 @@ def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
 
 
 def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
-    last_index = node.raft.last_index
-    return node.state.last_applied < last_index and _is_slow_no_op(server, node, last_index)
+    """Whether such an entry is not committed yet, or is the last one and not applied yet."""
+    raft = node.raft
+    first = max(node.state.last_applied + 1, min(raft.commit_index + 1, raft.last_index))
+    return any(_is_slow_no_op(server, node, index) for index in range(first, raft.last_index + 1))
 
 
 def _offset_ms(node: Node) -> int:
