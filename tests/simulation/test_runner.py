@@ -214,6 +214,14 @@ def test_a_key_may_outlive_its_deadline_while_commits_stall():
     World(draw_options(83080, seconds=60, redis_clients=True)).run()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [3438, 3388], ids=["a member", "a reader of a feed"])
+def test_catching_up_one_entry_at_a_time_is_no_failure(seed):
+    features = ("churn", "upgrade", "users", "collections", "scripts", "queues", "coordination")
+    everything = dict.fromkeys((*features, "redis_clients", "slices"), True)
+    World(draw_options(seed, seconds=4, tempo=3, **everything)).run()
+
+
 def test_unnoticed_damage_is_a_failure():
     server = started().followers[1]  # where the drawn byte is one that this bug overlooks
     with pytest.MonkeyPatch.context() as patches:

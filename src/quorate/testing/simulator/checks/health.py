@@ -1,4 +1,4 @@
-"""What has to be true of a cluster that has healed. Each function returns "" if it is true."""
+"""What has to be true of a cluster that has healed. A description is "" if it is true."""
 
 from collections.abc import Iterable
 
@@ -18,6 +18,11 @@ def describe_down(servers: Iterable[SimulatedServer]) -> str:
     """Returns which server is down, and why."""
     down = (server for server in servers if server.node is None)
     return next((f"node {server.id} is down: {server.failure}" for server in down), "")
+
+
+def least_applied(members: Iterable[SimulatedServer]) -> int:
+    """Returns the last index that all members have applied; 0 while one is down."""
+    return min(0 if server.node is None else server.node.state.last_applied for server in members)
 
 
 def describe_lag(members: Iterable[SimulatedServer], max_raft_state: int) -> str:

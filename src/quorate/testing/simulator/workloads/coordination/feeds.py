@@ -56,7 +56,9 @@ _LONG_BYTES = 16 * 1024
 _LONG_VALUES = (0.0, 0.15)
 """The share of writes with a long value; each run draws one."""
 _REOPENINGS = 0.1
-_READER_PAUSES_US = (PAUSE_US // 100, PAUSE_US // 100, 4 * PAUSE_US)
+_SHORT_PAUSE_US = PAUSE_US // 100
+_READER_PAUSES_US = (_SHORT_PAUSE_US, _SHORT_PAUSE_US, 4 * PAUSE_US)
+"""Long pauses let a reader fall behind. They end with the faults, so that it can catch up."""
 
 
 class Feeds:
@@ -224,7 +226,7 @@ class ChangeReader(_FeedClient):
             ]
             self._stored = reader.position
             self.progress = record.position = reader.position.counter
-            yield self._run.rng.choice(_READER_PAUSES_US)
+            yield _SHORT_PAUSE_US if self._stopped else self._run.rng.choice(_READER_PAUSES_US)
 
 
 class MirrorClient(_FeedClient):
