@@ -63,3 +63,25 @@ def test_position_beyond_the_end():
         check_feed(readers=[RecordedReader("reader", b"", 3, 4)])
     with pytest.raises(HistoryError, match="beyond the end"):
         check_feed(listings=[RecordedListing("mirror", b"", 4, {})])
+
+
+def check_empty_listing(*events):
+    """The listing is at the first change, which sets a key. The events follow for that key."""
+    history = FeedHistory(max_length=2)
+    history.writes[1] = NumberedWrite(1, 100)
+    history.listings.append(RecordedListing("mirror", b"", 1, {}))
+    changes = []
+    for n, event in enumerate(("set", *events), 1):
+        write = None if event in ("del", "expired") else 1
+        changes.append(TrueChange(RecordedChange(n, b"k", event, None), b"k", write, n))
+    history.check(changes, {} if events else {b"k": 1})
+
+
+def test_key_that_has_expired_but_is_not_freed_may_be_missing():
+    check_empty_listing("expired")
+
+
+@pytest.mark.parametrize("events", [(), ("del",), ("expire", "expired")])
+def test_other_key_that_is_missing(events):
+    with pytest.raises(HistoryError, match=r"mirror has \{\} at position 1"):
+        check_empty_listing(*events)

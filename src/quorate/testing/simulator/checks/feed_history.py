@@ -93,9 +93,8 @@ class FeedHistory:
                 raise HistoryError(f"{record} is beyond the end of the feed, {len(changes)}")
         for reader in self.readers:
             self._check_reader(reader, changes)
-        for name, prefix, position, values in self.listings:
-            if values != (true := _replay(_below(prefix, changes[:position]))):
-                raise HistoryError(f"{name} has {values} at position {position}, not {true}")
+        for listing in self.listings:
+            _check_listing(listing, changes)
 
     def _check_complete(self, changes: list[TrueChange], final: Values) -> None:
         for expected, each in enumerate(changes, 1):
@@ -126,6 +125,18 @@ class FeedHistory:
                     f"{reader.name} was told that position {reader.position} is too old, but the "
                     f"feed keeps {self.max_length} changes, and there were only {last}"
                 )
+
+
+def _check_listing(listing: RecordedListing, changes: list[TrueChange]) -> None:
+    """A key may be missing just before its event `expired`, which comes when the key is freed."""
+    name, prefix, position, values = listing
+    true = _replay(_below(prefix, changes[:position]))
+    for key in true.keys() - values.keys():
+        events = (each.change.event for each in changes[position:] if each.key == key)
+        if next(events, None) == "expired":
+            del true[key]
+    if values != true:
+        raise HistoryError(f"{name} has {values} at position {position}, not {true}")
 
 
 def _below(prefix: bytes, changes: list[TrueChange]) -> list[TrueChange]:
