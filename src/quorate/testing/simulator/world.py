@@ -14,7 +14,7 @@ from functools import partial
 from quorate.kv.errors import RefusedError
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
-from quorate.testing.simulator.checks.health import describe_down, describe_lag, least_applied
+from quorate.testing.simulator.checks.health import CatchingUp, describe_down, describe_lag
 from quorate.testing.simulator.checks.memory import check_memory
 from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
@@ -41,10 +41,7 @@ from quorate.testing.simulator.workloads.mix import ClientMix
 from quorate.testing.simulator.workloads.operator import Operator
 
 HEALING_US = 30 * SECOND_US
-"""When all faults have ended, every call must end within this time."""
-_HEALING_STEP_US = SECOND_US // 10
-_SLOWEST_ENTRY_US = 20_000
-"""The time that the slowest server needs to catch up on one entry: a sync and a slice."""
+"""When all faults have ended, every call must end within this time, and that of `CatchingUp`."""
 _QUIET_US = 2 * SECOND_US
 """How long removed servers are watched at the end: they must not disturb the members."""
 _SIZES = (1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7)
@@ -290,20 +287,16 @@ class World:
         """Runs until there is no problem.
 
         Raises:
-            LivenessError: there still is one after `HEALING_US`, not counting the time in which
-                the last member worked off what was committed before.
+            LivenessError: there still is one after `HEALING_US` and the time of catching up.
         """
-        deadline = self._scheduler.now + HEALING_US
-        backlog_end = self._invariants.committed
+        begun = self._scheduler.now
+        catching_up = CatchingUp(self._invariants.committed, self._cluster.settings.sync_us)
         while problem := describe_problem():
-            if self._scheduler.now >= deadline:
-                raise LivenessError(
-                    f"{HEALING_US // SECOND_US} s after the faults ended: {problem}"
-                )
-            before = least_applied(self._members())
-            self._scheduler.run_until(self._scheduler.now + _HEALING_STEP_US, self._after_event)
-            gained = min(least_applied(self._members()), backlog_end) - before
-            deadline += min(max(gained, 0) * _SLOWEST_ENTRY_US, _HEALING_STEP_US)
+            waited_us = self._scheduler.now - begun
+            catching_up.observe(self._members(), waited_us)
+            if waited_us >= HEALING_US + catching_up.time_us:
+                raise LivenessError(f"{waited_us // SECOND_US} s after the faults ended: {problem}")
+            self._scheduler.run_until(self._scheduler.now + SECOND_US // 10, self._after_event)
             self._faults.restart_all()
 
     def _check_quiet(self) -> None:

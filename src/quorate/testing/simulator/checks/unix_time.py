@@ -231,7 +231,7 @@ def _is_in_charge(node: Node) -> bool:
 
 
 def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
-    """Whether a leader appended this entry for expiring keys more than `_SLOW_COMMIT_MS` ago."""
+    """Whether this entry is a no-op, as for expiring keys, older than `_SLOW_COMMIT_MS`."""
     raft = node.raft
     if not raft.is_leader or index <= raft.log_start.index:
         return False
@@ -241,7 +241,7 @@ def _is_slow_no_op(server: SimulatedServer, node: Node, index: int) -> bool:
 
 
 def _waits_for_slow_commit(server: SimulatedServer, node: Node) -> bool:
-    """Whether such an entry is not committed yet, or is the last one and not applied yet."""
+    """Whether a slow no-op is not committed yet, or is the last entry and not applied yet."""
     raft = node.raft
     first = max(node.state.last_applied + 1, min(raft.commit_index + 1, raft.last_index))
     return any(_is_slow_no_op(server, node, index) for index in range(first, raft.last_index + 1))

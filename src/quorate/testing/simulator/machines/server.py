@@ -85,6 +85,7 @@ class SimulatedServer:
         patience_us: how long it waits for all founders before a majority may found the cluster;
             None waits for ever, as with `--rejoin`.
         clock: its own clock.
+        slice_us: how long a slice of a long command takes; 0 if commands are not sliced.
         node: the running node; None while the server is down.
         driver: the driver of the running node.
         failure: the error by which it has stopped itself; None if it has not.
@@ -127,6 +128,7 @@ class SimulatedServer:
         self._process = self._new_process()
         self._handshakes = handshakes
         self._slices = hardware.slices
+        self.slice_us = 0 if hardware.slices is None else hardware.slices.duration_us
         self._states: list[AppliedState] = []
         self._links: SimulatedLinks | None = None
         self._timing: Timing | None = None
@@ -252,7 +254,7 @@ class SimulatedServer:
             rng=self._rng,
             draw_sync_time=self.disk.draw_sync_time,
             turn_us=self._settings.turn_us,
-            slice_us=0 if self._slices is None else self._slices.duration_us,
+            slice_us=self.slice_us,
             turn_ended=partial(self._turn_ended, driver.node),
         )
 
