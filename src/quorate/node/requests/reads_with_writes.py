@@ -33,7 +33,7 @@ class ReadsWithWrites:
         self._limits = limits
         self._replica = replica
         self._reserved_bytes = 0
-        self._unsubmitted: dict[PendingWrite, list[PendingRead]] = {}
+        self._unsubmitted: set[PendingWrite] = set()
         self._session: int | None = None
         self._submitted: dict[int, PendingRead] = {}  # by ticket
 
@@ -63,12 +63,13 @@ class ReadsWithWrites:
 
     def add(self, write: PendingWrite, reads: list[PendingRead]) -> None:
         """Adds the reads before a write that was not submitted yet."""
-        self._unsubmitted[write] = reads
+        write.reads = tuple(reads)
+        self._unsubmitted.add(write)
 
     def add_author(self, write: PendingWrite, author: Query) -> None:
         """Lets a query without a reply run before each command of a write, after its reads."""
         write.author = author
-        self._unsubmitted[write] = []
+        self._unsubmitted.add(write)
 
     def submit(self, writes: tuple[PendingWrite, ...], session: int) -> None:
         """Requests the reads before these writes, which are submitted next."""
@@ -76,10 +77,10 @@ class ReadsWithWrites:
             return
         self._session = session
         for write in writes:
-            reads = self._unsubmitted.pop(write, None)
-            if reads is None:
+            if write not in self._unsubmitted:
                 continue
-            for pending in reads:
+            self._unsubmitted.remove(write)
+            for pending in write.reads:
                 self._submitted[pending.ticket] = pending
                 query = pending.read.query
                 self._replica.read_before_write(
@@ -92,15 +93,18 @@ class ReadsWithWrites:
                     )
 
     def take_lost(self, session: int | None) -> list[PendingRead]:
-        """Returns the reads before writes of an earlier session, which get no answer."""
-        if not self._submitted or session == self._session:
+        """Returns the reads before writes of an earlier session, or of a restored snapshot."""
+        if not self._submitted:
             return []
+        if session == self._session:
+            skipped = self._replica.take_skipped_reads()
+            return [self._submitted[ticket] for ticket in skipped if ticket in self._submitted]
         lost, self._submitted = self._submitted, {}
         return list(lost.values())
 
     def write_abandoned(self, write: PendingWrite) -> None:
         """Forgets a write that may never be submitted."""
-        self._unsubmitted.pop(write, None)
+        self._unsubmitted.discard(write)
 
     def settled(self, read: PendingRead) -> None:
         """Releases the memory of a read that has its reply or needs none."""
