@@ -214,12 +214,22 @@ def test_a_key_may_outlive_its_deadline_while_commits_stall():
     World(draw_options(83080, seconds=60, redis_clients=True)).run()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", [3438, 3388], ids=["a member", "a reader of a feed"])
-def test_catching_up_one_entry_at_a_time_is_no_failure(seed):
+def run_with_everything(seed):
     features = ("churn", "upgrade", "users", "collections", "scripts", "queues", "coordination")
     everything = dict.fromkeys((*features, "redis_clients", "slices"), True)
     World(draw_options(seed, seconds=4, tempo=3, **everything)).run()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [3438, 3388], ids=["a member", "a reader of a feed"])
+def test_catching_up_one_entry_at_a_time_is_no_failure(seed):
+    run_with_everything(seed)
+
+
+@pytest.mark.long
+def test_time_lost_on_a_congested_line_is_no_failure():
+    """The only voter that knows the time has it from messages that waited for 441 ms."""
+    run_with_everything(3796)
 
 
 def test_unnoticed_damage_is_a_failure():

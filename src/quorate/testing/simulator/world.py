@@ -72,7 +72,7 @@ class World:
         self._scheduler = cluster.scheduler
         self._running = cluster.in_use
         self._invariants = cluster.invariants
-        self._unix_time = UnixTimeCheck(self._scheduler, self._running)
+        self._unix_time = UnixTimeCheck(self._scheduler, self._cluster.network, self._running)
         self._mix = ClientMix(cluster, options, self._unix_time, rng)
         self._operator = self._build_operator()
         self._upgrade = self._build_upgrade()

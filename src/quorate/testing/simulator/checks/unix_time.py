@@ -3,7 +3,8 @@
 A key expires with the first entry whose Unix time is at or after its deadline. So the applied
 entries determine exactly which keys a read may show. The cluster's Unix time has to be right after
 each election, because the nodes keep the time, and after an outage, because their clocks agree. If
-some clocks are wrong, an outage can make it fall behind. Nothing can move it ahead.
+some clocks are wrong, an outage can make it fall behind. An election loses the time for which the
+old leader's messages have waited on a congested line. Nothing can move it ahead.
 
 These rules apply to the stored Unix time (`replica.calendar`), which a correction must not move.
 """
@@ -18,6 +19,7 @@ from quorate.raft.entry import EntryKind
 from quorate.replica.replica import EXPIRY_INTERVAL_US
 from quorate.testing.simulator.errors import HistoryError, InvariantError
 from quorate.testing.simulator.machines.clock import FIRST_UNIX_MS
+from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 
@@ -51,6 +53,7 @@ class UnixTimeCheck:
 
     Args:
         scheduler: virtual time.
+        network: knows how long messages have waited.
         servers: the servers that run; more may be added to the list.
 
     Attributes:
@@ -58,10 +61,13 @@ class UnixTimeCheck:
         liars: how many clocks lie.
     """
 
-    def __init__(self, scheduler: Scheduler, servers: Sequence[SimulatedServer]) -> None:
+    def __init__(
+        self, scheduler: Scheduler, network: Network, servers: Sequence[SimulatedServer]
+    ) -> None:
         self.spread_ms = 0
         self.liars = 0
         self._scheduler = scheduler
+        self._network = network
         self._servers = servers
         self._last_applied = 0
         self._applied_ms = 0
@@ -73,11 +79,17 @@ class UnixTimeCheck:
         self._time_was_kept = True
         self._time_was_lost = False
         self._behind_ms = 0
+        self._lost_on_lines_ms = 0
         self._held_up_at = -_APPENDED_WITHIN_MS * 1000
 
     @property
     def _true_ms(self) -> int:
         return FIRST_UNIX_MS + self._scheduler.now // 1000
+
+    @property
+    def _allowed_ms(self) -> int:
+        """How far the Unix time may be behind if no clock lies."""
+        return self.spread_ms + _INACCURACY_MS + self._lost_on_lines_ms
 
     @property
     def now(self) -> TimeSample:
@@ -160,7 +172,9 @@ class UnixTimeCheck:
 
     def _check_leader(self, server: SimulatedServer, node: Node) -> None:
         behind_ms = self._true_ms - _unix_time_by(server, node)
-        allowed_ms = self.spread_ms + _INACCURACY_MS
+        waited_ms = self._network.take_longest_wait_us() // 1000
+        self._lost_on_lines_ms = min(self._lost_on_lines_ms + waited_ms, max(0, behind_ms))
+        allowed_ms = self._allowed_ms
         if self.liars:
             allowed_ms += self._behind_ms
         if behind_ms > allowed_ms and (self._time_was_kept or not self.liars):
@@ -178,7 +192,7 @@ class UnixTimeCheck:
         """
         behind_ms = self._true_ms - self._present_ms
         are_right = self.liars <= (len(self._servers) - 1) // 2
-        if self._time_was_lost and are_right and behind_ms > self.spread_ms + _INACCURACY_MS:
+        if self._time_was_lost and are_right and behind_ms > self._allowed_ms:
             raise InvariantError(f"the date is {behind_ms} ms behind, though most clocks agree")
 
     # ------------------------------------------------------------------ keys

@@ -89,6 +89,7 @@ class Network:
         self._ends: dict[NodeId, LineEnd] = {}
         self._speeds: dict[Link, int] = {}
         self._slow_lines: dict[Link, SlowLine] = {}
+        self._longest_wait_us = 0
 
     def attach(self, node: NodeId, end: LineEnd) -> None:
         """Registers the listener for the events of a server's slow lines."""
@@ -129,13 +130,20 @@ class Network:
                 is_cut_back=lambda: self._cuts[to, sender] > 0,
             )
         copy = None if self._watcher is None else self._watcher.sent(sender, to, message)
+        sent_at = self._scheduler.now
 
         def arrive(received: PeerMessage) -> None:
+            self._longest_wait_us = max(self._longest_wait_us, self._scheduler.now - sent_at)
             if copy is not None:
                 copy.arrived()
             deliver(received)
 
         line.send(message, arrive)
+
+    def take_longest_wait_us(self) -> int:
+        """Returns the longest time of a message on a link of limited speed since the last call."""
+        longest_us, self._longest_wait_us = self._longest_wait_us, 0
+        return longest_us
 
     def carry(
         self,
