@@ -173,11 +173,13 @@ class UnixTimeCheck:
     def _check_leader(self, server: SimulatedServer, node: Node) -> None:
         behind_ms = self._true_ms - _unix_time_by(server, node)
         waited_ms = self._network.take_longest_wait_us() // 1000
-        self._lost_on_lines_ms = min(self._lost_on_lines_ms + waited_ms, max(0, behind_ms))
+        must_know_time = self._time_was_kept or not self.liars
+        lost_ms = min(self._lost_on_lines_ms + waited_ms, max(0, behind_ms))
+        self._lost_on_lines_ms = lost_ms if must_know_time else 0
         allowed_ms = self._allowed_ms
         if self.liars:
             allowed_ms += self._behind_ms
-        if behind_ms > allowed_ms and (self._time_was_kept or not self.liars):
+        if behind_ms > allowed_ms and must_know_time:
             raise InvariantError(
                 f"the date of node {server.id}, which leads term {self._term}, is {behind_ms} ms "
                 "behind"
