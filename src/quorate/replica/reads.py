@@ -78,14 +78,13 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
     acknowledged before.
 
     If this node never applies the write by itself, the read gets no answer. The write was
-    abandoned, or a snapshot that covers it was installed: `take_skipped` then names the read.
+    abandoned, or a snapshot that covers it was installed.
     """
 
     def __init__(self) -> None:
         self._session = 0
         self._waiting: dict[int, list[tuple[int, QueryT]]] = {}  # by number of the write, ascending
         self._answered: list[ReadAnswered] = []
-        self._skipped: list[int] = []
 
     def add(self, ticket: int, query: QueryT, *, session: int, seq: int) -> None:
         """Adds a read, before the write is submitted.
@@ -114,17 +113,6 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
                 # A query may pause, and `take_answered` replaces the list meanwhile.
                 answered = [ReadAnswered(ticket, query(asked)) for ticket, asked in reads]
                 self._answered += answered
-
-    def skip_executed(self, last_seq_of: Callable[[int], int]) -> None:
-        """Drops the reads before the writes that a restored state has executed already."""
-        last_seq, self._skipped = last_seq_of(self._session), []
-        while self._waiting and (first := next(iter(self._waiting))) <= last_seq:
-            self._skipped += [ticket for ticket, _ in self._waiting.pop(first)]
-
-    def take_skipped(self) -> list[int]:
-        """Returns the tickets of the reads that the last `skip_executed` has dropped, once."""
-        skipped, self._skipped = self._skipped, []
-        return skipped
 
     def take_answered(self) -> list[ReadAnswered]:
         """Returns the reads that were answered since the last call."""

@@ -188,10 +188,6 @@ class Replica(Generic[QueryT, ResultT]):
         """
         self._reads_before_writes.add(ticket, query, session=session, seq=seq)
 
-    def take_skipped_reads(self) -> list[int]:
-        """Returns the tickets of reads whose write has reached this node in a snapshot, once."""
-        return self._reads_before_writes.take_skipped()
-
     def cancel_read(self, ticket: int) -> None:
         """Drops a read that needs no answer any more."""
         self._reads.cancel(ticket)
@@ -448,7 +444,6 @@ class Replica(Generic[QueryT, ResultT]):
         """
         if self._in_use.restore(section, now):
             self._raft.snapshot_restored(self.state.last_applied, now)
-            self._reads_before_writes.skip_executed(self.state.last_seq_of)
 
     @property
     def is_restoring(self) -> bool:

@@ -174,10 +174,6 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         """How many sessions there are."""
         return len(self._sessions)
 
-    def last_seq_of(self, session_id: int) -> int:
-        """Returns the highest number that a node session has executed or acknowledged."""
-        return self._sessions.last_seq_of(session_id)
-
     def expired_session(self, session_id: int) -> Session | None:
         """Returns a node session as it was when it expired, if this state has seen that."""
         return self._sessions.expired_session(session_id)

@@ -150,11 +150,6 @@ class SessionTable:
                 if longest_idle.is_ordered:
                     self._expired.append(longest_idle)
 
-    def last_seq_of(self, session_id: int) -> int:
-        """Returns the `last_seq` of a node session; 0 if there is no such session."""
-        session = self._sessions.get(session_id)
-        return 0 if session is None else session.last_seq
-
     def expired_session(self, session_id: int) -> Session | None:
         """Returns a node session as it was when it expired; None if this table has not seen that.
 

@@ -88,9 +88,6 @@ class Replica:
     def read_before_write(self, ticket, query, *, session, seq):
         self.world.placed_reads.add(ticket, query, session=session, seq=seq)
 
-    def take_skipped_reads(self):
-        return self.world.placed_reads.take_skipped()
-
     def query(self, query):
         return self.world.state.query(query)
 

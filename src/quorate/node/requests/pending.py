@@ -491,15 +491,11 @@ class PendingRequests:
         """Answers a request without its outcome.
 
         The reply is `refusal`, by default the error for a timeout. A write that may have been
-        executed, or may still be, gets `UNKNOWN` instead. The reads that run with a write end with
-        it: its reply waits for theirs, and it may never be applied.
+        executed, or may still be, gets `UNKNOWN` instead.
         """
         pending = self.unanswered.pop(slot)
         match pending:
             case PendingWrite():
-                for read in pending.reads:
-                    if read.ticket in self._reads:
-                        self.abandon(read.slot, refusal)
                 self._reads_with_writes.write_abandoned(pending)
                 self._own_session.abandon(pending, refusal or NOT_EXECUTED)
             case PendingOperation():
@@ -517,7 +513,7 @@ class PendingRequests:
                     self._refuse_first_of_backlog(slot.connection, refusal)
 
     def abandon_lost_reads(self) -> None:
-        """Answers the reads that ran with writes which this node will not apply."""
+        """Answers the reads that ran with writes of a session that has ended."""
         for lost in self._reads_with_writes.take_lost(self._own_session.session):
             self.abandon(lost.slot)
 

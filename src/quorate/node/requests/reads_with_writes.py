@@ -33,7 +33,7 @@ class ReadsWithWrites:
         self._limits = limits
         self._replica = replica
         self._reserved_bytes = 0
-        self._unsubmitted: set[PendingWrite] = set()
+        self._unsubmitted: dict[PendingWrite, list[PendingRead]] = {}
         self._session: int | None = None
         self._submitted: dict[int, PendingRead] = {}  # by ticket
 
@@ -63,13 +63,12 @@ class ReadsWithWrites:
 
     def add(self, write: PendingWrite, reads: list[PendingRead]) -> None:
         """Adds the reads before a write that was not submitted yet."""
-        write.reads = tuple(reads)
-        self._unsubmitted.add(write)
+        self._unsubmitted[write] = reads
 
     def add_author(self, write: PendingWrite, author: Query) -> None:
         """Lets a query without a reply run before each command of a write, after its reads."""
         write.author = author
-        self._unsubmitted.add(write)
+        self._unsubmitted[write] = []
 
     def submit(self, writes: tuple[PendingWrite, ...], session: int) -> None:
         """Requests the reads before these writes, which are submitted next."""
@@ -77,10 +76,12 @@ class ReadsWithWrites:
             return
         self._session = session
         for write in writes:
-            if write not in self._unsubmitted:
+            reads = self._unsubmitted.pop(write, None)
+            if reads is None:
                 continue
-            self._unsubmitted.remove(write)
-            for pending in write.reads:
+            for pending in reads:
+                if pending.slot.reply is not None:
+                    continue  # it has timed out: a large write gets more time
                 self._submitted[pending.ticket] = pending
                 query = pending.read.query
                 self._replica.read_before_write(
@@ -93,18 +94,15 @@ class ReadsWithWrites:
                     )
 
     def take_lost(self, session: int | None) -> list[PendingRead]:
-        """Returns the reads before writes of an earlier session, or of a restored snapshot."""
-        if not self._submitted:
+        """Returns the reads before writes of an earlier session, which get no answer."""
+        if not self._submitted or session == self._session:
             return []
-        if session == self._session:
-            skipped = self._replica.take_skipped_reads()
-            return [self._submitted[ticket] for ticket in skipped if ticket in self._submitted]
         lost, self._submitted = self._submitted, {}
         return list(lost.values())
 
     def write_abandoned(self, write: PendingWrite) -> None:
         """Forgets a write that may never be submitted."""
-        self._unsubmitted.discard(write)
+        self._unsubmitted.pop(write, None)
 
     def settled(self, read: PendingRead) -> None:
         """Releases the memory of a read that has its reply or needs none."""

@@ -15,10 +15,9 @@ class PendingWrite:
         submissions: how many submissions may have put the commands into a log.
         replies: the replies known so far, to the first commands.
         author: the `Write.author` of all commands.
-        reads: the reads that are answered right before the first command is applied.
     """
 
-    __slots__ = ("author", "commands", "reads", "replies", "seq", "slot", "submissions")
+    __slots__ = ("author", "commands", "replies", "seq", "slot", "submissions")
 
     def __init__(self, slot: ReplySlot, commands: list[bytes]) -> None:
         self.slot = slot
@@ -27,7 +26,6 @@ class PendingWrite:
         self.submissions = 0
         self.replies: tuple[bytes, ...] = ()
         self.author: Query | None = None
-        self.reads: tuple[PendingRead, ...] = ()
 
     @property
     def first_unanswered(self) -> int:

@@ -3,11 +3,13 @@
 A request times out after `command_timeout_us` without an outcome. The timeout starts when the
 request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
 transit, and while long commands keep the node busy. On a busy node, a client's plain write gets
-only half a timeout more, because redis-py sends it a second time after 5 s of silence.
+only half a timeout more, because redis-py sends it a second time after 5 s of silence. The same
+holds for a read that runs with such a write: the write's reply waits for it, and nothing else ends
+it if this node never applies the write.
 """
 
 from quorate.kv.query import Query
-from quorate.node.calls.requests import Write
+from quorate.node.calls.requests import ReadBeforeWrite, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
@@ -134,7 +136,8 @@ class Timeouts:
     def _makes_progress(self, slot: ReplySlot, request: PendingRequest, now: int) -> bool:
         """Whether a request waits for long commands, or for large data that is on its way."""
         is_busy, moved_at = self._pending.is_busy, self._replica.moved_at
-        if is_busy and (slot.kind is not Write or slot.connection.id == NO_CLIENT):
+        is_plain_write = slot.kind is Write and slot.connection.id != NO_CLIENT
+        if is_busy and not is_plain_write and slot.kind is not ReadBeforeWrite:
             return True
         if not self.extends_deadlines:
             return False
