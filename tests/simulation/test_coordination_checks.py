@@ -62,14 +62,15 @@ def test_position_beyond_the_end():
     with pytest.raises(HistoryError, match="beyond the end"):
         check_feed(readers=[RecordedReader("reader", b"", 3, 4)])
     with pytest.raises(HistoryError, match="beyond the end"):
-        check_feed(listings=[RecordedListing("mirror", b"", 4, {})])
+        check_feed(listings=[RecordedListing("mirror", b"", 4, {}, 0)])
 
 
-def check_empty_listing(*events):
+def check_empty_listing(*events, deadline_ms=500):
     """The listing is at the first change, which sets a key. The events follow for that key."""
     history = FeedHistory(max_length=2)
     history.writes[1] = NumberedWrite(1, 100)
-    history.listings.append(RecordedListing("mirror", b"", 1, {}))
+    history.deadlines_ms[1] = deadline_ms
+    history.listings.append(RecordedListing("mirror", b"", 1, {}, unix_ms=500))
     changes = []
     for n, event in enumerate(("set", *events), 1):
         write = None if event in ("del", "expired") else 1
@@ -79,6 +80,11 @@ def check_empty_listing(*events):
 
 def test_key_that_has_expired_but_is_not_freed_may_be_missing():
     check_empty_listing("expired")
+
+
+def test_key_that_is_missing_before_its_deadline():
+    with pytest.raises(HistoryError, match=r"mirror has \{\} at position 1"):
+        check_empty_listing("expired", deadline_ms=501)
 
 
 @pytest.mark.parametrize("events", [(), ("del",), ("expire", "expired")])

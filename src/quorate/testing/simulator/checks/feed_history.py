@@ -57,12 +57,17 @@ class RecordedReader(msgspec.Struct):
 
 
 class RecordedListing(NamedTuple):
-    """The values below a prefix at a position, according to a listing, a mirror or a read."""
+    """The values below a prefix at a position, according to a listing, a mirror or a read.
+
+    Attributes:
+        unix_ms: the Unix time of the latest applied entry when the client had the values.
+    """
 
     name: str
     prefix: bytes
     position: int
     values: Values
+    unix_ms: int
 
 
 class FeedHistory:
@@ -71,11 +76,13 @@ class FeedHistory:
     Attributes:
         max_length: how many changes the readers' feed keeps.
         writes: by number; each sets one key.
+        deadlines_ms: for the writes with a time to live, the earliest Unix time of the expiry.
     """
 
     def __init__(self, max_length: int) -> None:
         self.max_length = max_length
         self.writes: dict[int, NumberedWrite] = {}
+        self.deadlines_ms: dict[int, int] = {}
         self.readers: list[RecordedReader] = []
         self.listings: list[RecordedListing] = []
 
@@ -94,7 +101,7 @@ class FeedHistory:
         for reader in self.readers:
             self._check_reader(reader, changes)
         for listing in self.listings:
-            _check_listing(listing, changes)
+            self._check_listing(listing, changes)
 
     def _check_complete(self, changes: list[TrueChange], final: Values) -> None:
         for expected, each in enumerate(changes, 1):
@@ -126,17 +133,17 @@ class FeedHistory:
                     f"feed keeps {self.max_length} changes, and there were only {last}"
                 )
 
-
-def _check_listing(listing: RecordedListing, changes: list[TrueChange]) -> None:
-    """A key may be missing just before its event `expired`, which comes when the key is freed."""
-    name, prefix, position, values = listing
-    true = _replay(_below(prefix, changes[:position]))
-    for key in true.keys() - values.keys():
-        events = (each.change.event for each in changes[position:] if each.key == key)
-        if next(events, None) == "expired":
-            del true[key]
-    if values != true:
-        raise HistoryError(f"{name} has {values} at position {position}, not {true}")
+    def _check_listing(self, listing: RecordedListing, changes: list[TrueChange]) -> None:
+        """A key is missing from its deadline on, but its event `expired` comes when it is freed."""
+        name, prefix, position, values, unix_ms = listing
+        true = _replay(_below(prefix, changes[:position]))
+        for key in true.keys() - values.keys():
+            events = (each.change.event for each in changes[position:] if each.key == key)
+            is_due = self.deadlines_ms.get(true[key], NEVER) <= unix_ms
+            if is_due and next(events, None) == "expired":
+                del true[key]
+        if values != true:
+            raise HistoryError(f"{name} has {values} at position {position}, not {true}")
 
 
 def _below(prefix: bytes, changes: list[TrueChange]) -> list[TrueChange]:

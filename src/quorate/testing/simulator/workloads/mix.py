@@ -224,7 +224,8 @@ class ClientMix:
     def _build_coordination(self) -> CoordinationMix | None:
         if not self._options.coordination:
             return None
-        coordination = CoordinationMix(CoordinationRun(self._cluster, self.dial, self._options))
+        run = CoordinationRun(self._cluster, self.dial, self._options)
+        coordination = CoordinationMix(run, self._unix_time)
         self.clients.update(coordination.clients)
         return coordination
 

@@ -25,6 +25,7 @@ from quorate.testing.simulator.checks.feed_history import (
     TrueChange,
     Values,
 )
+from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.workloads.coordination.clerk import (
     CrashingClient,
@@ -68,11 +69,16 @@ class Feeds:
         is_created: whether both exist. Until then, no client reads or writes.
     """
 
-    def __init__(self, run: CoordinationRun) -> None:
+    def __init__(self, run: CoordinationRun, unix_time: UnixTimeCheck) -> None:
         self.is_created = False
         self.history = FeedHistory(run.rng.choice(_MAX_LENGTHS))
         self._run = run
+        self._unix_time = unix_time
         self._long_values = run.rng.choice(_LONG_VALUES)
+
+    @property
+    def _unix_ms(self) -> int:
+        return self._unix_time.now.applied_ms
 
     def create(self) -> Program[None]:
         if not self.is_created:
@@ -94,7 +100,10 @@ class Feeds:
         transaction = TransactionRun()
         transaction.delete(other)
         transaction.put(key, value, None)
-        put = operations.put(key, value, rng.choice((None, None, 0.05, 0.3)))
+        ttl_s = rng.choice((None, None, 0.05, 0.3))
+        if ttl_s is not None:
+            self.history.deadlines_ms[write.number] = self._unix_ms + round(ttl_s * 1000)
+        put = operations.put(key, value, ttl_s)
         return self._run.record(write, rng.choice((call(put), call(put), commit(transaction))))
 
     def sample(self) -> Program[None]:
@@ -110,7 +119,8 @@ class Feeds:
         self, name: str, prefix: bytes, position: Position, values: dict[bytes, bytes]
     ) -> None:
         numbers = {key: int(value) for key, value in values.items()}
-        self.history.listings.append(RecordedListing(name, prefix, position.counter, numbers))
+        listing = RecordedListing(name, prefix, position.counter, numbers, self._unix_ms)
+        self.history.listings.append(listing)
 
     def check(self, node: Node, *, has_consumer: bool) -> None:
         query = node.state.query

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 from quorate.node.node import Node
+from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.coordination.clerk import (
@@ -44,9 +45,9 @@ class CoordinationMix:
         clients: by name; none is started yet.
     """
 
-    def __init__(self, run: CoordinationRun) -> None:
+    def __init__(self, run: CoordinationRun, unix_time: UnixTimeCheck) -> None:
         self._run = run
-        self._locks, self._feeds = locks, feeds = Locks(run), Feeds(run)
+        self._locks, self._feeds = locks, feeds = Locks(run), Feeds(run, unix_time)
         self._observer = ElectionObserver("observer-0", run, locks)
         self._readers: list[WatchingClient] = [
             *[ChangeReader(f"feed-reader-{number}", run, feeds) for number in range(2)],
