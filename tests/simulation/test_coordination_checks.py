@@ -1,5 +1,8 @@
 """The checks of locks and feeds that no planted bug triggers can fail too."""
 
+import random
+from types import SimpleNamespace
+
 import pytest
 
 from quorate.testing.simulator.checks.feed_history import (
@@ -12,6 +15,7 @@ from quorate.testing.simulator.checks.feed_history import (
 from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
 from quorate.testing.simulator.checks.numbered_write import NumberedWrite
 from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.workloads.coordination.feeds import Feeds
 
 
 def history_of(places, *claims):
@@ -91,3 +95,16 @@ def test_key_that_is_missing_before_its_deadline():
 def test_other_key_that_is_missing(events):
     with pytest.raises(HistoryError, match=r"mirror has \{\} at position 1"):
         check_empty_listing(*events)
+
+
+def test_only_writes_with_a_time_to_live_have_a_deadline():
+    numbers = range(1, 51)
+    run = SimpleNamespace(
+        rng=random.Random(0),
+        begin_write=(NumberedWrite(number, 100) for number in numbers).__next__,
+        record=lambda _write, program: program,
+    )
+    feeds = Feeds(run, SimpleNamespace(now=SimpleNamespace(applied_ms=0)))
+    expiring = {number for number in numbers if b"PX" in next(feeds.write()).arguments}
+    assert expiring
+    assert feeds.history.deadlines_ms.keys() == expiring

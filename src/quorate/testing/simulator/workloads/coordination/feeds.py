@@ -97,14 +97,16 @@ class Feeds:
         (key, other), value = rng.sample(_KEYS, 2), b"%d" % write.number
         if rng.random() < self._long_values:
             value = value.ljust(_LONG_BYTES + write.number)
-        transaction = TransactionRun()
-        transaction.delete(other)
-        transaction.put(key, value, None)
         ttl_s = rng.choice((None, None, 0.05, 0.3))
+        is_transaction = rng.choice((False, False, True))
+        if is_transaction:
+            transaction = TransactionRun()
+            transaction.delete(other)
+            transaction.put(key, value, None)
+            return self._run.record(write, commit(transaction))
         if ttl_s is not None:
             self.history.deadlines_ms[write.number] = self._unix_ms + round(ttl_s * 1000)
-        put = operations.put(key, value, ttl_s)
-        return self._run.record(write, rng.choice((call(put), call(put), commit(transaction))))
+        return self._run.record(write, call(operations.put(key, value, ttl_s)))
 
     def sample(self) -> Program[None]:
         """Reads the data and the position in one transaction, which checks the feed itself."""
