@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from quorate.client.core.clerk.transactions import TransactionRun
 from quorate.testing.simulator.checks.feed_history import (
     FeedHistory,
     RecordedChange,
@@ -15,7 +16,11 @@ from quorate.testing.simulator.checks.feed_history import (
 from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
 from quorate.testing.simulator.checks.numbered_write import NumberedWrite
 from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.runner import simulate
+from quorate.testing.simulator.workloads.coordination import mix
 from quorate.testing.simulator.workloads.coordination.feeds import Feeds
+from quorate.testing.simulator.workloads.coordination.transactions import commit
 
 
 def history_of(places, *claims):
@@ -108,3 +113,28 @@ def test_only_writes_with_a_time_to_live_have_a_deadline():
     expiring = {number for number in numbers if b"PX" in next(feeds.write()).arguments}
     assert expiring
     assert feeds.history.deadlines_ms.keys() == expiring
+
+
+class CrowdedFeeds(Feeds):
+    """Each key expires just after 250 others, and is listed again and again meanwhile."""
+
+    def write(self):
+        write = self._run.begin_write()
+        self.history.writes[write.number] = write
+        self.history.deadlines_ms[write.number] = self._unix_ms + 50
+        transaction = TransactionRun()
+        for number in range(250):
+            transaction.put(b"crowd:%d" % number, b"", 0.049)
+        transaction.put(b"watched:a1", b"%d" % write.number, 0.05)
+        error = yield from self._run.record(write, commit(transaction))
+        for _ in range(25):
+            yield 2_000
+            yield from self._run.attempt(self.sample())
+        return error
+
+
+@pytest.mark.long
+def test_keys_that_are_freed_late_cause_no_false_alarm(monkeypatch):
+    monkeypatch.setattr(mix, "Feeds", CrowdedFeeds)
+    result = simulate(RunOptions(seed=11, seconds=2, tempo=3, coordination=True))
+    assert result.failure is None

@@ -260,7 +260,9 @@ class World:
         if self._mix.queues is not None:
             self._mix.queues.after_event()
         if self._invariants.check():
-            if self._upgrade is not None:
+            if self._upgrade is None:
+                self._unix_time.note_applied_time()
+            else:
                 self._unix_time.after_event()
             self._faults.after_event()
 

@@ -76,7 +76,7 @@ class FeedHistory:
     Attributes:
         max_length: how many changes the readers' feed keeps.
         writes: by number; each sets one key.
-        deadlines_ms: for the writes with a time to live, the earliest Unix time of the expiry.
+        deadlines_ms: by number, the earliest Unix time at which a write's key can expire.
     """
 
     def __init__(self, max_length: int) -> None:
@@ -134,7 +134,10 @@ class FeedHistory:
                 )
 
     def _check_listing(self, listing: RecordedListing, changes: list[TrueChange]) -> None:
-        """A key is missing from its deadline on, but its event `expired` comes when it is freed."""
+        """A key may be missing from its deadline on, if its next event is `expired`.
+
+        That event comes only when the key is freed.
+        """
         name, prefix, position, values, unix_ms = listing
         true = _replay(_below(prefix, changes[:position]))
         for key in true.keys() - values.keys():

@@ -114,6 +114,12 @@ class UnixTimeCheck:
             and _waits_for_slow_commit(leader, leader.node)
         )
 
+    def note_applied_time(self) -> None:
+        """Keeps `now.applied_ms` current in a run that does not check the time."""
+        for server in self._servers:
+            if server.node is not None:
+                self._note_applied(server.node)
+
     def after_event(self) -> None:
         """Checks the Unix time of newly applied entries and of a new leader.
 
@@ -124,8 +130,8 @@ class UnixTimeCheck:
             node = server.node
             if node is None:
                 continue
-            if node.state.last_applied > self._last_applied and node.state.level >= Since.DATES:
-                self._applied(node)
+            if self._note_applied(node):
+                self._check_applied()
                 if server is self._leader and _is_slow_no_op(server, node, self._last_applied):
                     self._held_up_at = self._scheduler.now
             if node.raft.is_leader and node.raft.current_term > self._term:
@@ -153,8 +159,15 @@ class UnixTimeCheck:
             and not server.is_paused
         ]
 
-    def _applied(self, node: Node) -> None:
-        self._last_applied, self._applied_ms = node.state.last_applied, _applied_unix_time(node)
+    def _note_applied(self, node: Node) -> bool:
+        """Returns whether the node is the first to have applied its latest entry."""
+        state = node.state
+        is_first = state.last_applied > self._last_applied and state.level >= Since.DATES
+        if is_first:
+            self._last_applied, self._applied_ms = state.last_applied, _applied_unix_time(node)
+        return is_first
+
+    def _check_applied(self) -> None:
         ahead_ms = self._applied_ms - self._true_ms
         if ahead_ms > self.spread_ms + _INACCURACY_MS:
             raise InvariantError(f"the date of entry {self._last_applied} is {ahead_ms} ms ahead")

@@ -72,7 +72,7 @@ class ClientMix:
     Args:
         cluster: the cluster that the clients use.
         options: the options of the run.
-        unix_time: checks that keys expire on time.
+        unix_time: knows the time by which keys expire, and checks that they do.
         rng: draws the settings of the clients that every run has.
 
     Attributes:

@@ -159,7 +159,11 @@ def last_position(node: Node) -> int:
 
 
 def has_expiring_keys(node: Node) -> bool:
-    return any(node.state.query(read(b"PTTL", key)) not in (-1, -2) for key in _KEYS)
+    """Whether an event `expired` may still come: for a key with a deadline, or one to be freed."""
+    state = node.state
+    if state.next_deadline_ms is not None and state.next_deadline_ms <= state.time_ms:
+        return True
+    return any(state.query(read(b"PTTL", key)) not in (-1, -2) for key in _KEYS)
 
 
 class FeedWriter(CrashingClient):
