@@ -106,7 +106,8 @@ class Feeds:
             return self._run.record(write, commit(transaction))
         if ttl_s is not None:
             self.history.deadlines_ms[write.number] = self._unix_ms + round(ttl_s * 1000)
-        return self._run.record(write, call(operations.put(key, value, ttl_s)))
+        put = call(operations.put(key, value, ttl_s))
+        return self._run.record(write, put)
 
     def sample(self) -> Program[None]:
         """Reads the data and the position in one transaction, which checks the feed itself."""
