@@ -12,6 +12,7 @@ import random
 from collections import OrderedDict
 from itertools import accumulate
 
+from quorate.kv.acl.users import ANONYMOUS
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
@@ -80,7 +81,8 @@ def of_machine(requests: list[bytes], capacity: int, policy: str, reads_per_s: i
     apply(ChangeSettings("", {"maxmemory": limit, "maxmemory-policy": policy}))
     hits, unreported = [], set[int]()
     for number, key in enumerate(requests, 1):
-        hits.append(machine.query(Query(COMMANDS[b"GET"], [b"GET", key], touches=True)) is not None)
+        read = Query(COMMANDS[b"GET"], [b"GET", key], user=ANONYMOUS, touches=True)
+        hits.append(machine.query(read) is not None)
         if not hits[-1]:
             apply(LoggedCommand(0, "", [b"SET", key, VALUE, b"EX", b"86400"]))
         for event in machine.take_events():
