@@ -58,6 +58,7 @@ _WORDS = {
         "encoding": "u8 i64",
         "subcommand": "ENCODING USAGE",
         "seconds milliseconds": "1000000000",
+        "timeout": "0.001",  # no other client would end the wait
     }.items()
     for name in names.split(" ")
 }
