@@ -61,7 +61,7 @@ class Case(NamedTuple):
 
     @property
     def usual_memory(self) -> float:
-        return 50 * MIB + self.data + 2.5 * self.log + self.connections * 33_000
+        return 70 * MIB + self.data + 2.5 * self.log + self.connections * 33_000
 
     @property
     def memory(self) -> float:
