@@ -75,8 +75,8 @@ def describe_rules(level: int, draft: int) -> str:
 UNANNOUNCED_LEVELS = Levels(1, 1)
 """The levels of a node that announces none."""
 
-LEVELS = Levels(1, 7)
-"""The levels of this release. The next one begins as `Levels(1, 8, draft=1)`."""
+LEVELS = Levels(1, 8, draft=1)
+"""The levels of this release."""
 
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
