@@ -19,6 +19,7 @@ from tests.fuzz.drawn_writes import (
     writes_of_nodes,
 )
 from tests.kv.server import START_MS
+from tests.support.moving import defragment_for_ever
 from tests.support.slice_timers import run_in_slices
 
 from quorate.kv.acl.user_changes import SetUser
@@ -55,6 +56,7 @@ class BusyNode:
 
     def _use(self, machine):
         self.machine = machine
+        self._moves = defragment_for_ever(machine)
         machine.listen()
         machine.report_keys(self._interest)
 
@@ -82,6 +84,7 @@ class BusyNode:
         """Does what a node may do between two entries."""
         rng, machine = self._rng, self.machine
         machine.free()
+        list(islice(self._moves, rng.choice((0, 1, 2, 5, 300))))
         machine.figures(is_entry_open=False)
         if rng.random() < 0.3:
             self._walk = machine.snapshot()

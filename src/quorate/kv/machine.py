@@ -37,6 +37,7 @@ from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.write_executor import WriteExecutor
 from quorate.kv.writes import decode_long_write, decode_write
+from quorate.moving import Mover
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
@@ -266,6 +267,17 @@ class KeyValueMachine:
     def free(self) -> bool:
         """Frees some memory of what was removed. Returns whether there is more."""
         return self._keyspace.free()
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """Moves the data in memory (`quorate.moving`).
+
+        No step may come while an entry or a read is paused.
+        """
+        keyspace = self._keyspace
+        for database in keyspace.databases.copy():
+            steps = database.move_in_memory(mover)
+            while database in keyspace.databases and next(steps, self) is not self:
+                yield
 
     def dismantle(self) -> Iterator[None]:
         """Frees the keys, some with each step. The machine cannot be used afterwards."""

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Final
 
+from quorate.moving import Mover
 from quorate.raft.configuration import Configuration
 from quorate.raft.entry import ENTRY_HEADER_BYTES, NO_DATE, Entry, EntryKind
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
@@ -24,6 +25,9 @@ _configuration_of = attrgetter("configuration")
 
 _COUNT_BATCH_ENTRIES: Final = 1024
 """How many entries are summed in one step while the size limit is far off."""
+
+_MOVED_ENTRIES: Final = 128
+"""How many entries one step of `move` copies."""
 
 MAX_FREED_ENTRIES: Final = 4096
 """How many removed entries are freed at once, which takes some milliseconds."""
@@ -105,6 +109,26 @@ class RaftLog:
         """Returns the last index whose entry has this term; None if the log knows none."""
         index = self.start.index + bisect_right(self._entries, term, key=_term_of)
         return index if self.term_at(index) == term else None
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`. Entries that delete data lie in the very gaps that they made."""
+        while self._dropped:
+            self.free_dropped()
+            yield
+        for index in range(self.first_index, self.last_index + 1):
+            if self.first_index <= index <= self.last_index:
+                old = self._entries[index - self.first_index]
+                mover.keep(old)
+                self._entries[index - self.first_index] = Entry(
+                    mover.integer(old.index),
+                    mover.integer(old.term),
+                    mover.integer(old.time_ms),
+                    old.kind,
+                    mover.string(old.data),
+                    old.configuration,
+                )
+            if index % _MOVED_ENTRIES == 0:
+                yield
 
     @property
     def lacks_date(self) -> bool:

@@ -5,9 +5,11 @@ integer microseconds of any monotonic clock.
 """
 
 import random
+from collections.abc import Iterator
 
 from mypy_extensions import mypyc_attr
 
+from quorate.moving import Mover
 from quorate.raft.clock import ClusterClock
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.delivery import Delivery
@@ -182,6 +184,10 @@ class ServerState:
     def has_committed_in_term(self) -> bool:
         """Whether an entry of the current term is committed, so that no older entry is in doubt."""
         return self._log.term_at(self.commit_index) == self.current_term
+
+    def move_log(self, mover: Mover) -> Iterator[None]:
+        """Moves the entries in memory, which changes none of them; see `quorate.moving`."""
+        return self._log.move(mover)
 
     @property
     def last_index(self) -> int:

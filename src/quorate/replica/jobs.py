@@ -20,12 +20,14 @@ class Jobs:
 
     Attributes:
         is_busy: whether a job is paused; read-only.
+        are_held: while it is set, no job begins, because the data is being moved in memory.
         began_at: the start time of the last job that paused; read-only.
         paused_at: when a job was last found paused; None if none ever was. Read-only.
     """
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
+        self.are_held = False
         self.began_at = 0
         self.paused_at: int | None = None
         self.timer = timer
@@ -38,14 +40,14 @@ class Jobs:
     def begin_turn(self, now: int) -> None:
         """Begins a slice, and resumes the paused job."""
         self._slicer.begin_slice()
-        self._entries_wait = self._reads_wait = now < self._taker.priority_until
+        self._entries_wait = self._reads_wait = self.are_held or now < self._taker.priority_until
         if not self.is_busy:
             return
         self.is_busy = False  # the job itself may use the state
         self._slicer.resume()
         self.is_busy, self.paused_at = self._slicer.is_paused, now
         if not self.is_busy:
-            self._entries_wait, self._reads_wait = True, self._is_read
+            self._entries_wait, self._reads_wait = True, self._is_read or self.are_held
             self._taker.record_delay(now - self.began_at, now)
 
     @property

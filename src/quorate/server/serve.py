@@ -14,6 +14,7 @@ from quorate.protocol.status import NodeInfo
 from quorate.server.config import ServerConfig
 from quorate.server.environment import ServerEnvironment
 from quorate.server.life.cycle import LifeCycle
+from quorate.server.process.defragmentation import Defragmenter
 from quorate.server.process.memory_tuning import (
     limited_garbage_collection,
     reuse_memory_of_large_values,
@@ -22,6 +23,7 @@ from quorate.server.process.open_files import fit_open_files
 from quorate.server.process.signals import handle_signals
 from quorate.server.process.start_log import log_address_advice, log_start
 from quorate.server.running_node import RunningNode
+from quorate.server.tasks import running_tasks
 from quorate.server.web.port import serving_http
 from quorate.server.web.site import Site
 
@@ -68,7 +70,11 @@ class _Server:
         asyncio.get_running_loop().set_exception_handler(stop.handle_loop_error)
         if config.settings.levels.highest > 1:
             reuse_memory_of_large_values(config.memory.size)
-        with limited_garbage_collection(), self._site.serving(running, stop):
+        with (
+            limited_garbage_collection(),
+            running_tasks(Defragmenter(running.node).watch()),
+            self._site.serving(running, stop),
+        ):
             yield
 
     def log_start(self, info: NodeInfo) -> None:

@@ -186,7 +186,8 @@ def malloc_stats(_: Context) -> Reply:
 
 
 @_of_all_data("PURGE", "Do nothing: removed data is freed in the background.")
-def purge(_: Context) -> Reply:
+def purge(context: Context) -> Reply:
+    context.keyspace.counts.purges += 1
     return OK
 
 

@@ -6,6 +6,7 @@ frees the same keys with the same entry, so all of them have the same keys in th
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
@@ -23,6 +24,7 @@ from quorate.kv.data.packing import (
     Expiring,
     Kept,
     Stored,
+    moved,
     pack,
     size_of,
     unpack,
@@ -32,6 +34,7 @@ from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.values import CHANGE_SHIFT, Growing, LastChanges, Leftovers, String, Value
 from quorate.kv.long_strings import copy_string
+from quorate.moving import Mover
 from quorate.slices import pause_point
 
 _DRAWS = 5
@@ -43,6 +46,9 @@ LAST_EXPIRED = 10_000
 
 MAX_FREED_AT_ONCE: Final = 1_000
 """A removed collection with more members is freed in steps."""
+
+_MAX_COPIED_MEMBERS: Final = 32_768
+"""Of a larger collection only the members are moved in memory, not the few objects around them."""
 
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan ends with the key that reaches this, because other commands wait meanwhile."""
@@ -603,6 +609,39 @@ class Database:
                 self._free_later(key, value)
         return not self._values.is_taken
 
+    # ------------------------------------------------------------------ defragmentation
+
+    def move_in_memory(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`. No step may come during a command, or after `free`."""
+        for bucket in self._values.move(mover, partial(moved, mover)):
+            keys = [key for key, stored in bucket.items() if _collection_in(stored) is not None]
+            yield
+            for key in keys:
+                yield from self._move_collection(key, mover)
+        yield from self._deadlines.move(mover)
+        yield from self._field_deadlines.move(mover)
+        indices = self.changes.of_some.items()
+        self.changes.of_some = {mover.integer(slot): mover.integer(at) for slot, at in indices}
+
+    def _move_collection(self, key: bytes, mover: Mover) -> Iterator[None]:
+        value = _collection_in(self._values.get(key))
+        if value is None:
+            return
+        if len(value) <= _MAX_COPIED_MEMBERS and not self._is_walked:  # a walk knows it by its id
+            value = self._replace_with_copy(key, value, mover)
+        for _ in value.move(mover):
+            yield
+            if _collection_in(self._values.get(key)) is not value:
+                return  # it may be half freed
+
+    def _replace_with_copy(self, key: bytes, value: Collection, mover: Mover) -> Collection:
+        copy, deadline_ms = value.copy(), self.deadline(key)
+        copy.counted_bytes = mover.integer(value.counted_bytes)
+        copy.counted_deadline_ms = mover.integer(value.counted_deadline_ms)
+        stored: Stored = copy if deadline_ms is None else Expiring(copy, deadline_ms)
+        mover.keep(self._values.set(key, stored))
+        return copy
+
     # ------------------------------------------------------------------ snapshots
 
     def walk(self) -> DatabaseWalk:
@@ -626,3 +665,8 @@ class Database:
     def items(self) -> Iterator[tuple[int, bytes, Stored]]:
         """Yields hash, key and value of all keys in order."""
         return self._values.items()
+
+
+def _collection_in(stored: Stored | None) -> Collection | None:
+    value = stored.value if type(stored) is Expiring else stored
+    return value if isinstance(value, Collection) else None

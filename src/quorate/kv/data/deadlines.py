@@ -4,10 +4,12 @@ The order consists of *positions*: deadline and key as one string. That takes le
 tuple, and the garbage collector ignores it. A *rank* is the number of a position, from 0.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from quorate.kv.data.clock import NEVER
 from quorate.kv.data.types.sorted_order import SortedEntries
+from quorate.moving import Mover
 
 _TIME_BYTES: Final = 8
 _SAMPLES: Final = 16
@@ -71,6 +73,10 @@ class Deadlines:
         taken = [self.at(rank) for rank in range(count)]
         self._positions.remove_range(0, count)
         return taken
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`."""
+        return self._positions.move(mover)
 
     def free(self, count: int) -> None:
         """Removes up to `count` positions from the end."""

@@ -25,6 +25,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.ranks import Ranks, in_order
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
+from quorate.moving import Mover
 from quorate.slices import pause_point
 
 BUCKET_KEYS: Final = 256
@@ -53,6 +54,14 @@ ValueT = TypeVar("ValueT")
 def _hash_after_pause(key: bytes) -> int:
     pause_point()
     return crc32(key)
+
+
+def moved_dict(
+    old: dict[bytes, ValueT], mover: Mover, moved: Callable[[ValueT], ValueT]
+) -> dict[bytes, ValueT]:
+    """Returns a dict with copies of keys and values in the same order; see `HashedDict.move`."""
+    mover.keep(old)
+    return dict(zip(map(mover.string, old), map(moved, old.values()), strict=True))
 
 
 class HashedDict(Generic[ValueT]):
@@ -355,6 +364,28 @@ class HashedDict(Generic[ValueT]):
         self._forget_last()
         for bucket in self.buckets():
             bucket.clear()
+
+    def move(
+        self, mover: Mover, moved: Callable[[ValueT], ValueT]
+    ) -> Iterator[dict[bytes, ValueT]]:
+        """Replaces the buckets with copies (`quorate.moving`), and yields each; read-only.
+
+        Args:
+            mover: copies the keys.
+            moved: returns a value, or an equal one. So a walk needs no old bucket.
+        """
+        position = 0
+        while position < END:
+            first, places = self._span(position >> self._shift)
+            position = (first + places) << self._shift
+            bucket = moved_dict(self._directory[first], mover, moved)
+            self._directory[first : first + places] = [bucket] * places
+            self._forget_last()
+            if self._ranks is not None:
+                mover.keep(self._ranks.take_order(self._leaf(first)))
+            yield bucket
+        self._ranks = None
+        self._length, self.key_bytes = mover.integer(self._length), mover.integer(self.key_bytes)
 
     # ------------------------------------------------------------------ snapshots
 

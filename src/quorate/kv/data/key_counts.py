@@ -11,6 +11,7 @@ class KeyCounts:
         misses: the keys that clients' reads have not found.
         expired: the expired keys that were freed.
         evicted: the keys that were evicted.
+        purges: the calls of `MEMORY PURGE` that the process has yet to act on.
     """
 
     def __init__(self) -> None:
@@ -18,7 +19,8 @@ class KeyCounts:
         self.misses = 0
         self.expired = 0
         self.evicted = 0
+        self.purges = 0
 
     def reset(self) -> None:
-        """Sets all counters to 0."""
+        """Sets the statistics to 0."""
         self.hits = self.misses = self.expired = self.evicted = 0

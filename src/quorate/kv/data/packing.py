@@ -11,7 +11,8 @@ import msgspec
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import Value
+from quorate.kv.data.values import Growing, Value
+from quorate.moving import LONGEST_MOVED_BYTES, Mover
 
 KEY_BYTES: Final = 120
 """The memory of a key that holds a string, without the bytes of key and string."""
@@ -91,6 +92,35 @@ def unpack(kept: Kept) -> Value:
     value.unpack(_decode(kept.data))
     value.content_bytes = kept.content_bytes
     return value
+
+
+def moved(mover: Mover, stored: Stored) -> Stored:
+    """Returns an equal value (`quorate.moving`). A collection that is not packed stays as it is."""
+    if type(stored) is not Expiring:
+        return _moved_value(mover, stored)
+    value = _moved_value(mover, stored.value)
+    if value is stored.value and mover.stays(stored):
+        return stored
+    copy = Expiring(value, mover.integer(stored.deadline_ms))
+    mover.count(copy, _PACKED_BYTES)
+    return copy
+
+
+def _moved_value(mover: Mover, kept: Kept) -> Kept:
+    if type(kept) is bytes:
+        return mover.string(kept)
+    if type(kept) is Packed:
+        data = mover.string(kept.data)
+        if data is kept.data and mover.stays(kept):
+            return kept
+        copy = Packed(kept.kind, data, mover.integer(kept.content_bytes))
+        mover.count(copy, _PACKED_BYTES)
+        return copy
+    if type(kept) is Growing and len(kept) <= LONGEST_MOVED_BYTES and not mover.stays(kept):
+        growing = Growing.copy_of(kept, kept.walks)
+        mover.count(growing, _PACKED_BYTES)
+        return growing
+    return kept
 
 
 def size_of(key: bytes, stored: Stored) -> int:

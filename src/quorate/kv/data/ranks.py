@@ -69,6 +69,10 @@ class Ranks:
             order = self._orders[leaf] = array("I", hashes), keys
         return order[1]
 
+    def take_order(self, leaf: int) -> object:
+        """Removes and returns what holds the keys of a leaf, if it was sorted."""
+        return self._orders.pop(leaf, None)
+
     def add(self, leaf: int, key_hash: int, key: bytes) -> None:
         """Counts a new key."""
         self._count(leaf, 1)

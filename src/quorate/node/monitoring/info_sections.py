@@ -54,7 +54,7 @@ def _clients(node: Sources) -> Fields:
 
 def _memory(node: Sources) -> Fields:
     used, data, scripts = node.status.resident_bytes, node.view.data_bytes, node.figures.scripts
-    peak = peak_bytes(node)
+    peak, needed = peak_bytes(node), node.info.startup_bytes + data + node.status.raft_state_bytes
     return {
         "used_memory": used,
         "used_memory_human": f"{used / 2**20:.2f}M",  # always in this unit, as in earlier releases
@@ -74,11 +74,13 @@ def _memory(node: Sources) -> Fields:
         "number_of_libraries": scripts.libraries,
         **_size("maxmemory", node.view.max_memory),
         "maxmemory_policy": node.figures.settings.eviction_policy.value,
+        "mem_fragmentation_ratio": f"{used / max(1, needed):.2f}",
+        "mem_fragmentation_bytes": used - needed,
         "mem_clients_slaves": 0,
         "mem_not_counted_for_evict": max(0, used - data),
         "mem_clients_normal": node.client_memory.total_bytes,
         "mem_cluster_links": 0,
-        "active_defrag_running": 0,
+        "active_defrag_running": int(node.meter.is_defragmenting or node.meter.keys.purges > 0),
         "lazyfree_pending_objects": node.figures.waiting_to_be_freed,
     }
 

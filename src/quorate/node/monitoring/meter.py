@@ -32,6 +32,7 @@ class Meter:
         subscriptions: describes the clients that have subscribed.
         disk: the writes to the log.
         keys: hits, misses and expired keys, which the state machine counts.
+        is_defragmenting: whether the process is moving its data in memory; its server sets it.
         client_traffic: the commands and bytes of clients.
         peer_traffic: the bytes of other nodes; set by a runtime with real connections.
         durations: how long calls took, by a name such as `get` or `client|id`; read-only.
@@ -48,6 +49,7 @@ class Meter:
         self.disk = DiskMeter()
         self.leader_changes = 0
         self.keys = KeyCounts()
+        self.is_defragmenting = False
         self.client_traffic = Traffic()
         self.peer_traffic = Traffic()
         self.durations: dict[str, Histogram] = {}

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from quorate.runtime.memory import resident_bytes
 from quorate.server.tasks import running_tasks
 
+_C_LIBRARY = ctypes.CDLL(None)
+
 # Options of glibc's `mallopt`.
 _M_TRIM_THRESHOLD = -1  # how much free memory at the end of the heap is kept
 _M_MMAP_THRESHOLD = -3  # only larger blocks are returned to the kernel at once
@@ -76,7 +78,24 @@ def reuse_memory_of_large_values(memory_bytes: int) -> None:
     _set_allocator(_M_MMAP_THRESHOLD, memory_bytes // 512 if is_scarce else 1024 * 1024 * 1024)
 
 
+def return_free_pages() -> None:
+    """Makes the C library return the free pages inside its heap, which it never does unasked."""
+    trim = getattr(_C_LIBRARY, "malloc_trim", None)
+    if trim is not None:  # only glibc has it
+        trim(ctypes.c_size_t(0))
+
+
+def drop_spare_objects() -> None:
+    """Frees the tuples, lists, dicts and floats that CPython keeps for reuse, all over its memory.
+
+    Only a full collection does that. It is quick if all objects are exempt from it.
+    """
+    gc.collect(1)
+    gc.freeze()
+    gc.collect()
+
+
 def _set_allocator(option: int, value: int) -> None:
-    change = getattr(ctypes.CDLL(None), "mallopt", None)
+    change = getattr(_C_LIBRARY, "mallopt", None)
     if change is not None:  # only glibc has it
         change(option, value)

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, Final
 
 from quorate.kv.parts import length_of_few
+from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts
 
 PART_BYTES: Final = 64 * 1024
@@ -127,6 +128,10 @@ class Collection:
 
     def digest_items(self) -> Iterator[object]:
         """Yields the members for such a checksum."""
+        raise NotImplementedError
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`. No step may come while it records, or after `free`."""
         raise NotImplementedError
 
     def free(self, count: int) -> bool:

@@ -13,6 +13,7 @@ import msgspec
 from quorate.kv.data.types.collection import Parts
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.sorted_value import SortedSet, score_of
+from quorate.moving import Mover
 
 _Fields = dict[bytes, bytes]
 _HashedFields = tuple[_Fields]
@@ -145,6 +146,10 @@ class Hash(Keyed[bytes]):
     def digest_items(self) -> Iterator[object]:
         fields = super().digest_items()
         return fields if self.deadlines is None else chain(fields, self.deadlines.digest_items())
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        fields = self._move_members(mover, mover.string)
+        return fields if self.deadlines is None else chain(fields, self.deadlines.move(mover))
 
     def free(self, count: int) -> bool:
         if self.deadlines is not None and self.deadlines.free(count):

@@ -4,10 +4,10 @@ It begins as a dict, in the order in which members were added. Beyond `MAX_LISTE
 becomes a `HashedDict` for good, and has that order. Snapshots keep both order and form.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
-from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, HashedDict, moved_dict
 from quorate.kv.data.types.collection import (
     ENCODED_MEMBER_BYTES,
     PART_BYTES,
@@ -15,6 +15,7 @@ from quorate.kv.data.types.collection import (
     Parts,
 )
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
+from quorate.moving import Mover
 from quorate.slices import pause_point
 
 MAX_LISTED: Final = 128
@@ -206,6 +207,16 @@ class Keyed(Collection, Generic[ValueT]):
     def digest_items(self) -> Iterator[object]:
         members = self.members
         return members.items() if isinstance(members, HashedDict) else iter(members.items())
+
+    def _move_members(self, mover: Mover, moved: Callable[[ValueT], ValueT]) -> Iterator[None]:
+        self.content_bytes = mover.integer(self.content_bytes)
+        members = self.members
+        if isinstance(members, HashedDict):
+            for _ in members.move(mover, moved):
+                yield
+        else:
+            self.members = moved_dict(members, mover, moved)
+            yield
 
     def free(self, count: int) -> bool:
         members = self.members

@@ -19,6 +19,7 @@ from quorate.kv.data.types.collection import (
     total_length,
 )
 from quorate.kv.parts import release
+from quorate.moving import Mover
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
 CHUNK_ELEMENTS: Final = 128
@@ -279,6 +280,16 @@ class List(Collection):
 
     def digest_items(self) -> Iterator[object]:
         return chain.from_iterable(self._chunks)
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        self._length = mover.integer(self._length)
+        self.content_bytes = mover.integer(self.content_bytes)
+        chunks = self._chunks
+        number = len(chunks)
+        while (number := min(number, len(chunks)) - 1) >= 0:
+            mover.keep(chunks[number])
+            chunks[number] = (*map(mover.string, chunks[number]),)
+            yield
 
     def free(self, count: int) -> bool:
         while self._chunks and count > 0:

@@ -1,10 +1,12 @@
 """A set."""
 
+from collections.abc import Iterator
 from typing import ClassVar, Final
 
 import msgspec
 
 from quorate.kv.data.types.keyed import Keyed
+from quorate.moving import Mover
 from quorate.protocol.integers import is_integer
 
 _Part = tuple[int, dict[bytes, bool], bool]
@@ -40,3 +42,6 @@ class Set(Keyed[bool]):
     def restore(self, part: object) -> None:
         _, members, is_hashed = msgspec.convert(part, _Part)
         self._restore(members, is_hashed=is_hashed)
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        return self._move_members(mover, bool)

@@ -3,10 +3,12 @@
 It is filled, copied and cut with pause points, and in linear time. `Deadlines` uses it too.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from mypy_extensions import i64
 
+from quorate.moving import Mover
 from quorate.slices import in_parts, pause_point
 
 _CHUNK_ENTRIES: Final = 512
@@ -60,6 +62,16 @@ class SortedEntries:
             copy._chunks.append(chunk.copy())
         copy._lasts, copy._length = self._lasts.copy(), self._length
         return copy
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`."""
+        number = len(self._chunks)
+        while (number := min(number, len(self._chunks)) - 1) >= 0:
+            mover.keep(self._chunks[number])
+            self._chunks[number] = [*map(mover.string, self._chunks[number])]
+            self._lasts[number] = self._chunks[number][-1]
+            yield
+        self._sums, self._length = [], mover.integer(self._length)
 
     def _summed(self) -> list[int]:
         if not self._sums:

@@ -6,6 +6,8 @@ and the garbage collector ignores it.
 
 import struct
 from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import chain
 from typing import ClassVar, Final
 
 import msgspec
@@ -14,6 +16,7 @@ from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.data.types.sorted_order import SortedEntries
 from quorate.kv.parts import release, sorted_in_parts, string_parts
+from quorate.moving import Mover
 
 SCORE_BYTES: Final = 8
 _Part = tuple[int, dict[bytes, float], bool]
@@ -180,6 +183,10 @@ class SortedSet(Keyed[float]):
     def restore(self, part: object) -> None:
         _, members, is_hashed = msgspec.convert(part, _Part)
         self._restore(members, is_hashed=is_hashed)
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        members = self._move_members(mover, mover.score)
+        return members if self._order is None else chain(members, self._order.move(mover))
 
     def free(self, count: int) -> bool:
         order = self._order

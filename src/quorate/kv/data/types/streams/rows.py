@@ -10,6 +10,7 @@ from typing import ClassVar, Final
 
 from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, PART_BYTES, Collection
 from quorate.kv.data.types.sorted_order import count_less
+from quorate.moving import Mover
 from quorate.slices import pause_point
 
 CHUNK_ROWS: Final = 256
@@ -55,6 +56,11 @@ class _Chunk:
     def part(self, start: int, stop: int) -> "_Chunk":
         keys = self.keys[start:stop]
         return _Chunk(keys, {key: self.values[key] for key in keys})
+
+    def moved(self, mover: Mover) -> "_Chunk":
+        mover.keep(self)
+        values = {mover.string(key): mover.string(self.values[key]) for key in self.keys}
+        return _Chunk([*values], values)
 
 
 class SortedRows(Collection):
@@ -213,6 +219,16 @@ class SortedRows(Collection):
         for chunk in self._chunks:
             for key in chunk.keys:
                 yield key, chunk.values[key]
+
+    def _move_rows(self, mover: Mover) -> Iterator[None]:
+        self._row_count = mover.integer(self._row_count)
+        self.content_bytes = mover.integer(self.content_bytes)
+        number = len(self._chunks)
+        while (number := min(number, len(self._chunks)) - 1) >= 0:
+            self._chunks[number] = self._chunks[number].moved(mover)
+            if number:
+                self._bounds[number - 1] = mover.string(self._bounds[number - 1])
+            yield
 
     def free(self, count: int) -> bool:
         while self._chunks and count > 0:

@@ -17,6 +17,7 @@ from quorate.kv.data.types.collection import Parts
 from quorate.kv.data.types.streams import blocks
 from quorate.kv.data.types.streams.groups import GROUP_PREFIX, Group, new_group_row
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
+from quorate.moving import Mover
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID
 from quorate.slices import pause_point
@@ -313,6 +314,13 @@ class Stream(SortedRows):
         _, head, rows = msgspec.convert(part, _Part)
         self._set_head(head)
         self._restore_rows(rows)
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        self.length = mover.integer(self.length)
+        self.entries_added = mover.integer(self.entries_added)
+        self.last_id = mover.string(self.last_id)
+        self.max_deleted_id = mover.string(self.max_deleted_id)
+        return self._move_rows(mover)
 
     def digest_head(self) -> tuple[object, ...]:
         return len(self), self.type_name, self._head()

@@ -1,0 +1,202 @@
+"""Makes a server's process follow its data down: when `quorate.moving` runs, and how fast.
+
+The *excess* is the memory of the process beyond its size at the start, its data and its log. Some
+of it may be in use, by clients for example. Only a run can tell, so the excess that a run leaves is
+accepted from then on.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterator
+from itertools import chain
+from typing import NamedTuple
+
+from quorate.kv.machine import KeyValueMachine
+from quorate.moving import Mover
+from quorate.node.node import Node
+from quorate.runtime.memory import resident_bytes
+from quorate.server.process.memory_tuning import drop_spare_objects, return_free_pages
+from quorate.wire.resp_limits import MIB
+
+LEAST_EXCESS_BYTES = 16 * MIB
+PATIENCE_S = 5.0
+"""With ample memory an excess has to last this long, because new data may soon take its place."""
+_SCARCE_SHARE = 0.6
+"""Memory is scarce if the process has more than this share of its limit."""
+_FULL_SHARE = 0.9
+
+_CHECK_PERIOD_S = 0.1
+_SLICE_S = 0.002
+_REST_S = 0.004
+_LONGEST_HOLD_S = 0.02
+"""Unless memory is scarce, commands wait no longer for a run."""
+_RETURNED_BYTES = 128 * MIB
+_RETURN_PERIOD_S = 0.5
+"""Pages are returned when the data has shrunk by so much, and this often during a run.
+
+Returning gigabytes at once would take longer than an election timeout.
+"""
+
+log = logging.getLogger("quorate")
+
+
+class MemoryUse(NamedTuple):
+    """The memory of a process, in bytes.
+
+    Attributes:
+        resident: all that it has.
+        startup: what it had before it loaded its data.
+        content: the computed size of its data, and the length of its log.
+        limit: what it may use; 0 if that is unknown.
+    """
+
+    resident: int
+    startup: int
+    content: int
+    limit: int
+
+    @property
+    def excess(self) -> int:
+        return self.resident - self.startup - self.content
+
+    @property
+    def tolerance(self) -> int:
+        """The excess that is not worth a run: half of the content, or less near the limit."""
+        usual = max(LEAST_EXCESS_BYTES, self.content // 2)
+        room = self.limit - self.startup - self.content
+        return min(usual, max(room // 3, self.limit // 32)) if self.limit else usual
+
+    @property
+    def is_scarce(self) -> bool:
+        return self.resident > self.limit * _SCARCE_SHARE > 0
+
+
+class RunSchedule:
+    """Decides when a run is due."""
+
+    def __init__(self) -> None:
+        self._accepted = 0  # the least excess since the last run
+        self._most_content = 0  # since the last run began
+        self._has_helped = False
+        self._retry_s = PATIENCE_S
+        self._needless_at_s = 0.0  # when there last was no reason for a run
+
+    def check(self, use: MemoryUse, now_s: float) -> bool:
+        """Notes the present use, and returns whether to begin a run."""
+        self._accepted = max(0, min(self._accepted, use.excess))
+        self._most_content = max(self._most_content, use.content)
+        waited_s = now_s - self._needless_at_s
+        if use.excess > self._accepted + use.tolerance:
+            return use.is_scarce or waited_s >= PATIENCE_S
+        # Deletions during a run, or requests that were in memory, may have spoilt its result.
+        has_shrunk = use.content < self._most_content - use.tolerance // 4
+        if use.excess > use.tolerance and (self._has_helped or has_shrunk):
+            return waited_s >= self._retry_s
+        self._needless_at_s = now_s
+        return False
+
+    def record_run(self, before: MemoryUse, after: MemoryUse, now_s: float) -> None:
+        """Notes a result. Each run that has not helped doubles the time before a further try."""
+        self._has_helped = before.excess - after.excess > after.tolerance // 4
+        was_retry = before.excess <= self._accepted + before.tolerance
+        self._retry_s = 2 * self._retry_s if was_retry and not self._has_helped else PATIENCE_S
+        self._accepted, self._most_content = after.excess, before.content
+        self._needless_at_s = now_s
+
+
+class Defragmenter:
+    """Watches the memory of a node's process, and moves its data and its log between commands."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._most_content = 0  # since pages were last returned
+        self._returns_at_s = 0.0
+        self._ceiling = 0.0  # of the process during a round
+        self._is_full = False
+
+    async def watch(self) -> None:
+        """Runs until it is cancelled."""
+        schedule, meter = RunSchedule(), self._node.meter
+        while True:
+            before = self._measure()
+            is_due, is_asked = schedule.check(before, time.monotonic()), meter.keys.purges > 0
+            if (is_due or is_asked) and not self._node.replica.is_restoring:
+                meter.keys.purges, meter.is_defragmenting = 0, True
+                await self._take_steps(self._steps(is_asked=is_asked))
+                meter.is_defragmenting = False
+                after = self._measure()
+                schedule.record_run(before, after, time.monotonic())
+                log.debug("defragmented from %s to %s", before, after)
+            elif before.content < self._most_content - _RETURNED_BYTES:
+                self._return_pages()
+            await asyncio.sleep(_CHECK_PERIOD_S)
+
+    def _measure(self) -> MemoryUse:
+        overview = self._node.overview
+        content = overview.figures.data_bytes + self._node.replica.raft_state_bytes
+        self._most_content = max(self._most_content, content)
+        info = overview.info
+        return MemoryUse(resident_bytes(), info.startup_bytes, content, info.memory_bytes)
+
+    def _return_pages(self) -> None:
+        began_s = time.monotonic()
+        return_free_pages()
+        self._returns_at_s = began_s + max(_RETURN_PERIOD_S, 20 * (time.monotonic() - began_s))
+        self._most_content = 0
+
+    def _steps(self, *, is_asked: bool) -> Iterator[None]:
+        state, mover = self._node.state, Mover()
+        assert isinstance(state.machine, KeyValueMachine)
+        while state.machine.free():
+            yield
+        self._return_pages()
+        use = self._measure()
+        if use.excess <= use.tolerance // 2 and not is_asked:
+            return
+        for _ in range(2):
+            drop_spare_objects()
+            yield
+            # The originals that are kept must not end the node.
+            self._ceiling = max(use.limit * _FULL_SHARE, resident_bytes() + use.limit // 64)
+            self._is_full = False
+            moves = chain(state.machine.move(mover), self._node.raft.move_log(mover))
+            while not (self._is_full or self._node.replica.is_restoring):
+                if next(moves, self) is self:
+                    break
+                yield
+            yield from mover.end_round()
+        drop_spare_objects()
+        yield
+        self._return_pages()
+
+    async def _take_steps(self, steps: Iterator[None]) -> None:
+        """Alternates with the node's jobs. If memory is scarce, both get equal time."""
+        jobs = self._node.replica.jobs
+        while True:
+            rested_from_s = time.monotonic()
+            await asyncio.sleep(_REST_S)
+            jobs.are_held = True  # else a busy node might begin the next job at once
+            while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
+                await asyncio.sleep(0)
+            share_s, use = time.monotonic() - rested_from_s, self._measure()
+            self._is_full = use.resident > self._ceiling and use.limit > 0
+            if not use.is_scarce:
+                share_s = min(share_s / 3, _LONGEST_HOLD_S)
+            has_more = await self._work(steps, until_s=time.monotonic() + share_s)
+            jobs.are_held = False
+            if not has_more:
+                return
+
+    async def _work(self, steps: Iterator[None], *, until_s: float) -> bool:
+        """Takes steps, and lets Raft work between slices. Returns whether there are more."""
+        if time.monotonic() >= self._returns_at_s:
+            self._return_pages()
+        slice_ends_s = time.monotonic() + _SLICE_S
+        for _ in steps:
+            if (now_s := time.monotonic()) >= until_s:
+                return True
+            if now_s >= slice_ends_s:
+                await asyncio.sleep(0)
+                slice_ends_s = time.monotonic() + _SLICE_S
+        return False
