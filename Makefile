@@ -19,6 +19,9 @@ FUZZ_VENV := build/fuzz-venv
 FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
 FUZZ_SECONDS := 60
 COMPILED := src/quorate/compiled.json
+# The C compiler's -O. With OPTIMIZE=g the build is quicker, and the core a few percent slower.
+OPTIMIZE ?= 2
+OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
 
 .PHONY: help up demo compile torture lab test test-compiled test-long test-lowest test-programs machines lint check format coverage soak fuzz bench bench-jobs reference docs clean
 
@@ -138,13 +141,16 @@ $(INSTALLED): $(RUNNABLE)
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(RUNNABLE) setup.py $(shell find src/quorate -name '*.py' -o -name '*.[ch]')
+$(COMPILED): $(OPTIMIZED) setup.py $(shell find src/quorate -name '*.py' -o -name '*.[ch]')
 	@$(PIP_INSTALL) mypy setuptools
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete
-	QUORATE_COMPILE=1 $(VENV)/bin/python setup.py --quiet build_ext --inplace
+	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(VENV)/bin/python setup.py --quiet build_ext --inplace
 
 .PRECIOUS: $(COMPILED)
+
+$(OPTIMIZED): $(RUNNABLE)
+	@rm -f $(VENV)/.optimized-* && touch $@
 
 # The tools for the manual stay out of .venv: tests do not need them.
 $(DOCS_INSTALLED): $(INSTALLED) constraints-docs.txt

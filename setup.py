@@ -5,14 +5,20 @@ pyproject.toml has everything else. CONTRIBUTING.md has the rules for compiled m
 
 import ast
 import contextlib
+import hashlib
 import io
 import json
 import os
+import re
+import shutil
+import subprocess
 import sys
+import threading
 import tomllib
 import zlib
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from importlib import metadata
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -20,7 +26,12 @@ from setuptools.command.build_ext import build_ext
 
 PACKAGE = Path("src/quorate")
 NATIVE = PACKAGE / "kv/lua/native"
+IS_CHECKOUT = "--inplace" in sys.argv
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "quorate/objects")  # noqa: PTH111 - it does not fail without a home
+MAX_CACHED_FILES = 2_000  # about six builds
 MAX_COMPILERS = 8
+COMMON_INCLUDES = re.compile(r'#include <Python.h>\n|(#include ["<]\S*__native\w*\.h[">]\n)+')
+"""How mypyc begins the stub of a module, and its code. The latter headers have over 1 MB."""
 C_OPTIONS = (
     "-fvisibility=hidden",  # functions that are not exported are called without a look-up
     "-ffp-contract=off",  # a fused `a * b + c` is rounded once, so processors would differ
@@ -67,7 +78,7 @@ def extensions(sources: list[Path]) -> list[Extension]:
                     version,
                     *map(str, sources),
                 ],
-                opt_level="2",
+                opt_level=os.environ.get("QUORATE_OPTIMIZE", "2"),
                 debug_level="0",
                 multi_file=True,
                 group_name="quorate.core",
@@ -100,18 +111,70 @@ def checksums(folder: Path, sources: Iterable[Path]) -> str:
     )
 
 
-class ParallelBuild(build_ext):
-    """Compiles the files of one library on all processors; setuptools would use one."""
+def digest(files: Iterable[str], *settings: object) -> str:
+    contents = [Path(file).read_bytes() for file in sorted(files)]
+    return hashlib.sha256(b"\0".join([repr(settings).encode(), *contents])).hexdigest()
+
+
+class QuickBuild(build_ext):
+    """Compiles on all processors, parses headers once, and in a checkout reuses object files."""
 
     def build_extensions(self) -> None:
-        compile_in_order = self.compiler.compile
+        self.force = True  # the times of files do not show that an option has changed
+        self.parallel = min(os.cpu_count() or 1, MAX_COMPILERS)
+        self._command = self.compiler.compiler_so
+        self._tools = (
+            subprocess.check_output([*self._command, "--version"]),  # noqa: S603 - the compiler
+            self._command,
+            sys.version,
+            metadata.version("mypy"),
+        )
+        self._headers: set[Path] = set()
+        self._header_lock = threading.Lock()
+        self._compile, self.compiler.compile = self.compiler.compile, self._compile_all
+        with ThreadPoolExecutor(self.parallel) as self._pool:
+            super().build_extensions()
 
-        def compile_together(sources: list[str], **options: object) -> list[str]:
-            with ThreadPoolExecutor(min(os.cpu_count() or 1, MAX_COMPILERS)) as pool:
-                return [*pool.map(lambda source: compile_in_order([source], **options)[0], sources)]
+    def _compile_all(self, sources: list[str], **options: list[str]) -> list[str]:
+        shared = digest(options["depends"], options["extra_postargs"], self._tools)
 
-        self.compiler.compile = compile_together
-        super().build_extensions()
+        def object_of(source: str) -> str:
+            if not IS_CHECKOUT:
+                return self._compile_one(source, options)
+            cached = CACHE / f"{digest([source], shared)}.o"
+            if not cached.exists():
+                whole = shutil.copy(self._compile_one(source, options), f"{cached}.{os.getpid()}")
+                Path(whole).replace(cached)  # another checkout may be reading the cache
+            cached.touch()
+            return str(cached)
+
+        return [*self._pool.map(object_of, sources)]
+
+    def _compile_one(self, source: str, options: dict[str, list[str]]) -> str:
+        first = []
+        if includes := COMMON_INCLUDES.match(Path(source).read_text("utf-8")):
+            first = ["-include", str(self._precompiled(includes[0], options))]
+        return self._compile([source], extra_preargs=first, **options)[0]
+
+    def _precompiled(self, includes: str, options: dict[str, list[str]]) -> Path:
+        """Returns a header with these lines. GCC and Clang read the `.gch` beside it instead."""
+        header = Path(self.build_temp, f"{digest([], includes, options['extra_postargs'])}.h")
+        with self._header_lock:
+            if header not in self._headers:
+                header.parent.mkdir(parents=True, exist_ok=True)
+                header.write_text(includes)
+                folders = [f"-I{each}" for each in options["include_dirs"] + self.include_dirs]
+                files = ["-x", "c-header", str(header), "-o", f"{header}.gch"]
+                self.compiler.spawn([*self._command, *folders, *files, *options["extra_postargs"]])
+                self._headers.add(header)
+        return header
+
+
+def prepare_cache() -> None:
+    """Creates the cache, or removes the files that were used least recently."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    for file in sorted(CACHE.glob("*.o"), key=os.path.getmtime)[:-MAX_CACHED_FILES]:
+        file.unlink(missing_ok=True)
 
 
 if os.environ.get("QUORATE_COMPILE") == "1" and {"build_ext", "bdist_wheel"} & set(sys.argv):
@@ -121,8 +184,10 @@ if os.environ.get("QUORATE_COMPILE") == "1" and {"build_ext", "bdist_wheel"} & s
         NATIVE: checksums(NATIVE, NATIVE.glob("*.[ch]")),
     }
     modules = [native_extension(), *extensions(sources)]
-    setup(ext_modules=modules, cmdclass={"build_ext": ParallelBuild})
-    if "--inplace" in sys.argv:
+    if IS_CHECKOUT:
+        prepare_cache()
+    setup(ext_modules=modules, cmdclass={"build_ext": QuickBuild})
+    if IS_CHECKOUT:
         for folder, record in records.items():
             (folder / "compiled.json").write_text(record)
 else:
