@@ -78,6 +78,9 @@ UNANNOUNCED_LEVELS = Levels(1, 1)
 LEVELS = Levels(1, 8, draft=1)
 """The levels of this release."""
 
+LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
+"""For tests and the simulator, which raise existing clusters to a draft as if it were released."""
+
 PIECES = "pieces"
 """Receives large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
 

@@ -9,8 +9,8 @@ import shlex
 import subprocess
 
 from tests.deploy.deployments import DOCS
+from tests.integration.compatibility.released import NEXT_RELEASE
 from tests.support.eventually import HANG_S
-from tests.support.machines import QUORATE
 
 _PREFIX = "/usr/local"
 _SERVERS = "10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001"
@@ -57,7 +57,7 @@ class Operator:
         folder = make_folder.removeprefix("python3 -m venv ")
         assert pip == f"{folder}/bin/pip install ."
         for machine in self._machines.values():
-            _install(machine, folder, QUORATE)
+            _install(machine, folder, NEXT_RELEASE)
             self._run(machine, others)
 
     def ask(self):

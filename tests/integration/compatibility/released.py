@@ -12,8 +12,24 @@ LEVEL_2 = "06939c7"
 """The same holds for this one, which knows level 2."""
 LEVEL_6 = "0a299c1"
 """And for release 0.2.0, which knows level 6."""
+LEVEL_7 = "59b7f0da"
+"""And for release 0.3.0, which knows level 7."""
 
 _ROOT = Path(__file__).parents[3]
+
+
+def program_with_draft(draft):
+    """This checkout's `quorate` command, with another number for the draft of its latest level."""
+    code = (
+        "from quorate.wire import announcement as a; "
+        f"a.LEVELS = a.Levels(1, a.LEVELS.highest, draft={draft}); "
+        "from quorate.cli.main import main; main()"
+    )
+    return sys.executable, "-P", "-c", code
+
+
+NEXT_RELEASE = program_with_draft(0)
+"""Raises an existing cluster to the latest level, even while that is a draft."""
 
 
 class NoHistoryError(Exception):

@@ -1,9 +1,8 @@
 """Nodes and data with other rules for the latest level are refused, and stay as they are."""
 
-import sys
-
 import pytest
 import redis
+from tests.integration.compatibility.released import program_with_draft
 from tests.support.eventually import eventually
 from tests.support.machines import QUORATE
 
@@ -11,13 +10,7 @@ from quorate.wire.announcement import LEVELS, describe_rules
 
 pytestmark = pytest.mark.processes
 
-_OTHER_DRAFT = f"""
-from quorate.wire import announcement
-announcement.LEVELS = announcement.Levels(1, {LEVELS.highest}, draft={LEVELS.draft + 1})
-from quorate.cli.main import main
-main()
-"""
-OTHER_DRAFT = (sys.executable, "-P", "-c", _OTHER_DRAFT)
+OTHER_DRAFT = program_with_draft(LEVELS.draft + 1)
 THIS, OTHER = (describe_rules(LEVELS.highest, LEVELS.draft + more) for more in (0, 1))
 
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 import redis
-from tests.integration.compatibility.released import LEVEL_2
+from tests.integration.compatibility.released import LEVEL_2, LEVEL_6, LEVEL_7, NEXT_RELEASE
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
@@ -77,26 +77,28 @@ def _upgrade(cluster, level):
 
 
 @pytest.mark.long
-def test_cluster_of_level_6_gets_the_latest_level(tmp_path, release_of_level_6):
-    with Machines(tmp_path / "machines", release_of_level_6, PATIENT_FOLLOWERS) as cluster:
+@pytest.mark.parametrize("commit", [LEVEL_6, LEVEL_7])
+def test_cluster_of_a_release_gets_the_latest_level(tmp_path, python_of, commit):
+    earlier = (*python_of(commit), "-m", "quorate.cli")
+    with Machines(tmp_path / "machines", earlier, PATIENT_FOLLOWERS) as cluster:
         one, two, three = members = cluster.found(3, options=[SHORT_LOG])
         with RollingChange(cluster, "up") as upgrade:
-            assert _next_step(cluster) == "restart"
-            upgrade.run(one, QUORATE)
+            assert _next_step(cluster, NEXT_RELEASE) == "restart"
+            upgrade.run(one, NEXT_RELEASE)
             upgrade.lead(one)  # a new node leads old nodes
-            upgrade.run(two, QUORATE)
-            upgrade.run(one, release_of_level_6)  # and goes back
-            upgrade.run(three, QUORATE)
+            upgrade.run(two, NEXT_RELEASE)
+            upgrade.run(one, earlier)  # and goes back
+            upgrade.run(three, NEXT_RELEASE)
             assert "member 1 does not know level" in cluster.member_fails("raise-level")
-            upgrade.run(one, QUORATE)
-            assert _next_step(cluster) == "raise-level"
+            upgrade.run(one, NEXT_RELEASE)
+            assert _next_step(cluster, NEXT_RELEASE) == "raise-level"
             assert cluster.member("raise-level") == f"the cluster has level {LEVELS.highest}"
             upgrade.wait_for_appends(300)
 
-            upgrade.run(one, QUORATE)
+            upgrade.run(one, NEXT_RELEASE)
             upgrade.lead(one)
-            upgrade.join(four := cluster.new(4), QUORATE)
-            assert _next_step(cluster) == "done"
+            upgrade.join(four := cluster.new(4), NEXT_RELEASE)
+            assert _next_step(cluster, NEXT_RELEASE) == "done"
         upgrade.check([*members, four])
         assert {status.level for status in cluster.statuses(cluster.running)} == {LEVELS.highest}
 
@@ -118,9 +120,9 @@ def test_new_cluster_with_a_node_of_level_6_keeps_that_level(tmp_path, release_o
         assert {status.level for status in cluster.statuses(members)} == {6}
 
 
-def _next_step(cluster):
+def _next_step(cluster, program=QUORATE):
     options = ("--check", "--json", f"--wait={HANG_S / 2}", f"--servers={cluster.servers[0]}")
-    ended = cluster.quorate("upgrade", *options)
+    ended = subprocess.run([*program, "upgrade", *options], capture_output=True, check=False)
     assert ended.returncode == 0, ended
     return json.loads(ended.stdout)["step"]
 

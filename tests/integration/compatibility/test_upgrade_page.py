@@ -1,13 +1,14 @@
 """A cluster of an earlier release is upgraded by the steps of the manual, while programs write."""
 
 import re
+import subprocess
 from functools import partial
 
 import pytest
 import redis
 from tests.integration.compatibility.page_operator import Operator, install_old_release
 from tests.integration.compatibility.record import Session, call
-from tests.integration.compatibility.released import COMMIT, LEVEL_6
+from tests.integration.compatibility.released import COMMIT, LEVEL_6, LEVEL_7, NEXT_RELEASE
 from tests.integration.compatibility.rolling import SHORT_LOG, ReleasedClerk, RollingChange
 from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
 from tests.support.cluster import PATIENT_FOLLOWERS
@@ -21,7 +22,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 JOBS = 40
 
 
-@pytest.mark.parametrize(("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6)])
+@pytest.mark.parametrize(("commit", "level"), [(COMMIT, 1), (LEVEL_6, 6), (LEVEL_7, 7)])
 def test_upgraded_cluster_runs_a_queue(tmp_path, monkeypatch, python_of, commit, level):
     pytest.importorskip("celery")
     python = python_of(commit)
@@ -76,7 +77,7 @@ def upgrade_under_load(cluster, old_python, old_level):
         assert [status.level for status in cluster.statuses(members)] == [old_level] * 3
         assert "Nothing is left to do" in operator.raise_level()
         let_all_write()
-    assert [cluster.wait_until_following(each).level for each in members] == [LEVELS.offered] * 3
+    assert [cluster.wait_until_following(each).level for each in members] == [LEVELS.highest] * 3
     return load
 
 
@@ -116,7 +117,7 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of):
         early_backup = operator.back_up()
         assert [status.level for status in cluster.statuses(members)] == [1, 1, 1]
         raised = operator.raise_level()
-        assert f"the cluster has level {LEVELS.offered}\n" in raised
+        assert f"the cluster has level {LEVELS.highest}\n" in raised
         assert "Nothing is left to do" in raised
         let_all_write()
     load.check(members)
@@ -130,7 +131,7 @@ def test_upgrade_and_restore(tmp_path, cluster, released, python_of):
     for machine in members:
         machine.kill()
 
-    with Machines(tmp_path / "restored") as restored:
+    with Machines(tmp_path / "restored", NEXT_RELEASE) as restored:
         check_restored_cluster(restored, backup, data, session)
     with Machines(tmp_path / "back", released) as back:
         values = values_on_the_way_back(back, early_backup, load.keys)
@@ -145,7 +146,7 @@ def check_restored_cluster(machines, backup, data, old_session):
     assert machines.members(machines.all) == {1: True, 2: True, 3: True}
     for machine in machines.all:
         status = machines.wait_until_following(machine)
-        assert (status.cluster_id, status.level) == ("restored", LEVELS.offered)
+        assert (status.cluster_id, status.level) == ("restored", LEVELS.highest)
         assert data_of(machine) == data
         with redis.Redis(port=machine.port) as client:
             assert "SESSIONEXPIRED" in call(client, *old_session.calls[0]["call"])
@@ -176,7 +177,7 @@ def restart_named_nodes(operator, let_all_write):
 
 
 def succeeds(*arguments):
-    ended = Machines.quorate(*arguments)
+    ended = subprocess.run([*NEXT_RELEASE, *map(str, arguments)], capture_output=True, check=False)
     assert ended.returncode == 0, ended
 
 

@@ -1,8 +1,10 @@
 """Feature levels in a simulated run: nodes are upgraded during the run, and clocks go wrong.
 
-Most clusters begin with level 1. Their servers are upgraded one after the other, and the operator
-raises the level as soon as all know it. Other clusters begin with the later level, and some servers
-do not know it yet. When the cluster has its level, the wall clocks of some machines begin to lie.
+Half of the clusters begin with level 1, or with the level before the latest. Their servers are
+upgraded one after the other, and the operator raises the level as soon as all know it. The others
+begin with the latest level, and some servers do not know it yet.
+
+When the cluster has its level, the wall clocks of some machines begin to lie.
 In some other runs all clocks are set back together, and the operator corrects the cluster's time.
 """
 
@@ -17,11 +19,12 @@ from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.machines.stream import ClientStream, Dial
-from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
+from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits
 
 _BEGINS_WITH_LATEST = 0.5
+_BEGINS_WITH_PREVIOUS = 0.2
 _PAUSE_US = 200_000
 _SPREADS_MS = (0, 0, 900)
 """The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
@@ -65,12 +68,16 @@ class Upgrade:
         self._stream: ClientStream | None = None
         self._parser = ReplyParser(ReplyLimits())
         minority = (len(running) - 1) // 2
-        begins_with_latest = rng.random() < _BEGINS_WITH_LATEST
+        beginning = rng.random()
+        begins_with_latest = beginning < _BEGINS_WITH_LATEST
+        earlier = UNANNOUNCED_LEVELS
+        if 1 - beginning < _BEGINS_WITH_PREVIOUS:
+            earlier = Levels(1, LEVELS.highest - 1)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:
             server.clock.unix_error_ms = rng.randint(-spread_ms, spread_ms)
-            server.levels = UNANNOUNCED_LEVELS if server in behind else LEVELS
+            server.levels = earlier if server in behind else LEVELS_WITHOUT_DRAFT
             if server in behind:
                 scheduler.at(rng.randrange(1, until), partial(self._upgrade, server))
         liars = rng.choice((0, minority, minority + 1)) if may_lie and len(running) > 1 else 0
@@ -108,8 +115,8 @@ class Upgrade:
             self._upgrade(server)
 
     def _upgrade(self, server: SimulatedServer) -> None:
-        server.levels = LEVELS
-        if server.node is not None and server.node.level.levels != LEVELS:
+        server.levels = LEVELS_WITHOUT_DRAFT
+        if server.node is not None and server.node.level.levels != LEVELS_WITHOUT_DRAFT:
             server.kill(power=False)
             server.start()
 
