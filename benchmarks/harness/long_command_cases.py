@@ -29,13 +29,11 @@ class Case(NamedTuple):
         name: in the table.
         commands: see above.
         compared: returns the part of a reply that has to equal that of Redis.
-        is_endless: then it has no size, and Redis is left out.
     """
 
     name: str
     commands: Commands
     compared: Callable[[Any], object] = _unchanged
-    is_endless: bool = False
 
 
 class Group(NamedTuple):
@@ -294,7 +292,6 @@ _DUE_JOBS = Group(
     [
         _script("move due jobs, as Laravel does", _MOVE_DUE_JOBS, "later out notes"),
         _script("promote due jobs, as BullMQ does", _PROMOTE_JOBS, "delayed out events"),
-        _script("endless", "while true do end", "")._replace(is_endless=True),
     ],
 )
 

@@ -15,7 +15,7 @@ from tests.kv.lua.hostile import ENDLESS, SOURCES, UNCOUNTED, run_hostile
 from tests.kv.lua.slow_calls import SLOW_CALLS
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS
+from quorate.kv.work import SHORT_WORK_MS, STEPS_PER_MS
 from quorate.slices import Slicer
 
 LIMITER = b"""
@@ -76,7 +76,7 @@ def limiter_seconds(count: int = 1000) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--max-work-ms", type=int, default=DEFAULT_MAX_WORK_MS)
+    parser.add_argument("--max-work-ms", type=int, default=SHORT_WORK_MS)
     parser.add_argument("names", nargs="*")
     options = parser.parse_args()
     run("return 1")

@@ -56,7 +56,7 @@ class Result(NamedTuple):
     """A case at one size. Memory and pauses are the greatest of all nodes."""
 
     seconds: float
-    redis_seconds: float | None
+    redis_seconds: float
     peak_mib: float
     pause_s: float
     pause_work_s: float
@@ -136,7 +136,7 @@ def peak_mib(pid: int) -> float:
 
 def measure(cluster: Quorate, redis: Redis, case: Case, n: int) -> Result:
     commands = list(case.commands(n))
-    expected = None if case.is_endless else ask(redis, commands)
+    expected = ask(redis, commands)
     term = max(status.term for status in settle(cluster))
     cluster.find_leader()
     for pid in (pids := cluster.pids):
@@ -147,7 +147,7 @@ def measure(cluster: Quorate, redis: Redis, case: Case, n: int) -> Result:
     stalls = [stall for stall in cluster.stalls() if stall.end > begun]
     return Result(
         seconds=answer.seconds,
-        redis_seconds=None if expected is None else expected.seconds,
+        redis_seconds=expected.seconds,
         peak_mib=max(map(peak_mib, cluster.pids), default=0),
         pause_s=max((stall.seconds for stall in stalls), default=0),
         pause_work_s=max((min(stall.work, stall.seconds) for stall in stalls), default=0),
@@ -156,10 +156,10 @@ def measure(cluster: Quorate, redis: Redis, case: Case, n: int) -> Result:
     )
 
 
-def _judge(case: Case, answer: Answer, expected: Answer | None) -> str:
+def _judge(case: Case, answer: Answer, expected: Answer) -> str:
     if answer.trouble:
         return f"`{answer.trouble[:50].strip()}`"
-    if expected is None or expected.trouble:
+    if expected.trouble:
         return "none of Redis"
     ours, theirs = (list(map(case.compared, each.replies)) for each in (answer, expected))
     return "equal" if ours == theirs else "**differ**"
@@ -188,21 +188,18 @@ def run(group: Group, n: int, directory: Path, memory_mib: int) -> Iterator[Resu
 # --------------------------------------------------------------------- the table
 
 
-def _milliseconds(*seconds: float | None) -> str:
-    return " / ".join(
-        "-" if each is None else f"{each * 1000:,.{1 if 0 < each < 0.01 else 0}f}"
-        for each in seconds
-    )
+def _milliseconds(*seconds: float) -> str:
+    return " / ".join(f"{each * 1000:,.{1 if 0 < each < 0.01 else 0}f}" for each in seconds)
 
 
-def _growth(usual: float | None, large: float | None) -> str:
+def _growth(usual: float, large: float) -> str:
     return f"{large / usual:.1f}" if usual and large else "-"
 
 
 def row(case: Case, size: str, usual: Result, large: Result) -> list[str]:
     return [
         case.name,
-        "-" if case.is_endless else size,
+        size,
         _milliseconds(usual.seconds, large.seconds),
         _milliseconds(usual.redis_seconds, large.redis_seconds),
         _growth(usual.seconds, large.seconds),

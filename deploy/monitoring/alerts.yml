@@ -289,6 +289,14 @@ groups:
           summary: "{{ $labels.instance }}, about {{ $labels.limit }}: the node has refused a command at a limit in the last 10 minutes."
           action: "Look for a program that is stuck; `quorate explain` names limit, command and client."
 
+      - alert: QuorateScriptOverrun
+        expr: quorate_finding{name="script-overrun"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a script was undone at a limit after a long run, so its retries are ended early."
+          action: "Mend the script if it is endless; else raise `max-work-ms` or `maxmemory` with `CONFIG SET`, which also gives it the whole ceiling again."
+
       - alert: QuorateConnectionsRefused
         expr: (quorate_finding{name="connections-refused"} == 1) or (increase(quorate_refused_connections_total[10m]) > 0 unless on (job, instance) quorate_finding)
         for: 0s

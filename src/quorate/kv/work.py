@@ -11,10 +11,16 @@ from quorate.kv.errors import TooMuchWorkError
 from quorate.protocol.levels import Since
 
 STEPS_PER_MS: Final = 10_000
-DEFAULT_MAX_WORK_MS: Final = 2_000
-"""Below the command timeout, which is below the 5 s after which redis-py sends a command again."""
+DEFAULT_MAX_WORK_MS: Final = 120_000
+"""It is there to end an endless script. Any other that it undid would be undone at each retry."""
+SHORT_WORK_MS: Final = 2_000
+"""Level 7's default, and later the bound on work that has no reason to be long.
+
+It is below the 5 s after which redis-py sends a command again.
+"""
 LEAST_MAX_WORK_MS: Final = 10
-GREATEST_MAX_WORK_MS: Final = 60_000
+GREATEST_MAX_WORK_MS: Final = 600_000
+LEVEL_7_GREATEST_MAX_WORK_MS: Final = 60_000
 COPIED_PER_STEP: Final = 128
 """Bytes that are copied into new memory, filled or compared."""
 COMMAND_STEPS: Final = 15

@@ -57,6 +57,7 @@ from quorate.slices import pause_point
 _FEW_KEYS_BYTES: Final = 1024
 _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
+_SCRIPT_LIMITS: Final = frozenset(("max-work-ms", "maxmemory"))
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
 
 
@@ -298,6 +299,8 @@ class WriteExecutor:
             return MALFORMED_REPLY
         self._user_table.find(change.user).require("config|set", categories_of("admin"), b"", [])
         self._keyspace.configure(settings)
+        if isinstance(change, ChangeSettings) and change.texts.keys() & _SCRIPT_LIMITS:
+            self._keyspace.scripts.overruns.records.clear()
         return OK_REPLY
 
     def _set_default_max_memory(self, proposal: ProposeMaxMemory) -> bytes:

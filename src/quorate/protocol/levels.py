@@ -95,3 +95,10 @@ class Since:
     """Fencing tokens, which keep growing in a restored cluster, and cluster time for scripts."""
     FEEDS: Final = 7
     """Change feeds: the machine appends each change below a prefix to a stream."""
+
+    HIGH_CEILING: Final = 8
+    """`max-work-ms` allows minutes, and the retries of a script that has used them end early."""
+    SCRIPT_MEMORY: Final = 8
+    """A script's memory, which grows with `maxmemory`, also limits the replies that it gets."""
+    STRING_COLLISIONS: Final = 8
+    """Strings that collide in Lua have their true price, and are collected early."""

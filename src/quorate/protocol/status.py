@@ -243,6 +243,20 @@ class RefusalStatus(msgspec.Struct, frozen=True):
     client: str = ""
 
 
+class OverrunStatus(msgspec.Struct, frozen=True):
+    """A script that was undone after a long run, and has a lowered ceiling on its work.
+
+    Attributes:
+        script: its SHA-1, or the name of the function.
+        first_key: the first key that the call has declared; empty if it has none.
+        remaining_ms: how much longer the ceiling is lowered.
+    """
+
+    script: str
+    first_key: str
+    remaining_ms: int
+
+
 class NodeStatus(msgspec.Struct, frozen=True):
     """The state of one node.
 
@@ -325,6 +339,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         findings: what is wrong; None from an earlier release.
         is_embedded: whether it runs inside a program, and has no keys.
         machine: the class that it replicates; None for any other state machine.
+        overruns: the scripts that have a lowered ceiling on their work.
     """
 
     id: int
@@ -396,6 +411,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     is_embedded: bool = False
     snapshot_refusal: str = ""
     machine: MachineStatus | None = None
+    overruns: tuple[OverrunStatus, ...] = ()
 
 
 class Statistics(msgspec.Struct):

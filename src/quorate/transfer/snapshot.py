@@ -17,7 +17,7 @@ from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.scripts import Library
+from quorate.kv.data.types.scripts import Library, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
@@ -125,7 +125,7 @@ def _section_items(
     """Adds the section's feeds to `feed_streams`, and leaves out the keys in that set."""
     section = _section_decoder.decode(data)
     feed_streams.update(feed.stream for feed in section.feeds or ())
-    if section.script is not None:
+    if isinstance(section.script, SavedScript | Library):
         kind = LibraryRecord if isinstance(section.script, Library) else ScriptRecord
         yield kind(section.script.source)
     database = section.database

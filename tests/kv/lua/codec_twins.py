@@ -11,10 +11,10 @@ import msgspec
 from tests.kv.lua.host import EchoHost, run
 from tests.kv.lua.library_calls import any_number, document
 
-from quorate.kv.lua.host import LEVEL_7, LimitError
+from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
-WITH_C, ONLY_LUA = Sandbox(LEVEL_7, uses_native=True), Sandbox(LEVEL_7, uses_native=False)
+WITH_C, ONLY_LUA = Sandbox(LEVEL_8, uses_native=True), Sandbox(LEVEL_8, uses_native=False)
 
 # A step has 8 units, so 16 calls show a difference of half a unit. Where new keys go shows the
 # layout of a table.

@@ -2,13 +2,13 @@
 
 import hashlib
 
-from quorate.kv.lua.host import LEVEL_6, LEVEL_7, MAX_SCRIPT_STEPS
+from quorate.kv.lua.host import LEVEL_6, LEVEL_8, MAX_SCRIPT_STEPS
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.scripting.host import LEAST_SCRIPT_BYTES
 
-SANDBOX, LEVEL_6_SANDBOX = Sandbox(LEVEL_7), Sandbox(LEVEL_6)
-MAX_STEPS = MAX_SCRIPT_STEPS * LEVEL_6.units_per_step // LEVEL_7.units_per_step
-"""As much work at level 7 as level 6 allows, so that endless scripts end soon."""
+SANDBOX, LEVEL_6_SANDBOX = Sandbox(LEVEL_8), Sandbox(LEVEL_6)
+MAX_STEPS = MAX_SCRIPT_STEPS * LEVEL_6.units_per_step // LEVEL_8.units_per_step
+"""As much work as level 6 allows, so that endless scripts end soon."""
 
 
 class EchoHost:

@@ -12,7 +12,7 @@ from tests.kv.lua.library_calls import generate, literal
 from tests.kv.lua.test_libraries import RECORDS, SHOW
 from tests.support.slice_timers import run_in_slices
 
-from quorate.kv.lua.host import LEVEL_7, LimitError
+from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
 MIB = 1024 * 1024
@@ -34,7 +34,7 @@ VALUES = st.recursive(
 @pytest.fixture(scope="module")
 def only_lua():
     """The twin of `SANDBOX`, which has the C if that is built."""
-    return Sandbox(LEVEL_7, uses_native=False)
+    return Sandbox(LEVEL_8, uses_native=False)
 
 
 def outcome(script, *arguments, sandbox):
@@ -165,7 +165,7 @@ def test_price_of_a_key_does_not_depend_on_its_cache():
     script = (
         "local t = {[true] = 1} for i = 1, ARGV[1] do t['k' .. i] = i end pcall(cjson.encode, t)"
     )
-    sandbox = Sandbox(LEVEL_7)
+    sandbox = Sandbox(LEVEL_8)
     for count in (b"9", b"1500"):
         first = outcome(script, count, sandbox=sandbox)
         assert outcome(script, count, sandbox=sandbox) == first

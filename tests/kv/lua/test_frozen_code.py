@@ -52,6 +52,7 @@ CHECKSUMS = {
 }
 PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/json_encoder"}
 """Their conversions may change, as long as results and prices stay."""
+OF_THE_DRAFT = {"limits/collisions"}
 
 _TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")
 
@@ -68,4 +69,4 @@ def test_file_has_the_code_of_its_release(name):
 
 def test_every_file_is_frozen_or_priced_by_formula():
     names = {path.relative_to(FOLDER).with_suffix("").as_posix() for path in FOLDER.rglob("*.lua")}
-    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA}
+    assert names == {*CHECKSUMS, *PRICED_BY_FORMULA, *OF_THE_DRAFT}

@@ -15,7 +15,7 @@ from tests.kv.lua.slow_calls import SLOW_CALLS
 from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.kv.lua.elementary import calculate
-from quorate.kv.lua.host import LEVEL_7, LimitError
+from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
 SHOW = b"""
@@ -172,7 +172,7 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
     calls = [generate(name, random).encode() for name in SIGNATURES for _ in range(2)]
 
     def outcomes(ordered):
-        sandbox = Sandbox(LEVEL_7)
+        sandbox = Sandbox(LEVEL_8)
         for call in ordered:
             host = EchoHost()
             yield sandbox.run_script(SHOW, b"sha", [], [call], host), host.steps

@@ -9,7 +9,7 @@ from tests.kv.lua.host import SANDBOX, EchoHost, Level6Host, run, run_at_level_6
 from tests.kv.lua.hostile import ENDLESS, MIB, SIMILAR, SOURCES, run_hostile
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.lua.host import LEVEL_7, LimitError, Registered
+from quorate.kv.lua.host import LEVEL_8, LimitError, Registered
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import ErrorReply
 
@@ -151,8 +151,8 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
         host = EchoHost()
         return run(script, host=host, sandbox=sandbox), host.steps
 
-    expected = [outcome(script, Sandbox(LEVEL_7)) for script in scripts]
-    used = Sandbox(LEVEL_7)
+    expected = [outcome(script, Sandbox(LEVEL_8)) for script in scripts]
+    used = Sandbox(LEVEL_8)
     for name in ("recursion", "metatables", "nested coroutines", "doubling", "returns"):
         with pytest.raises(LimitError):
             run_hostile(ENDLESS[name], used)
@@ -164,7 +164,7 @@ def test_run_that_follows_a_short_one_equals_a_first_run():
     script = "local n = 0 local function f() n = n + 1 f() end pcall(f) return n"
 
     def outcome(*earlier):
-        sandbox, host = Sandbox(LEVEL_7), EchoHost()
+        sandbox, host = Sandbox(LEVEL_8), EchoHost()
         for each in earlier:
             run(each, sandbox=sandbox)
         return run(script, host=host, sandbox=sandbox), host.steps
@@ -322,7 +322,7 @@ def test_instructions_are_counted_wherever_the_hook_interrupts():
                 host=host,
             )
             steps.append(host.steps)
-        assert (max(steps) - min(steps)) * LEVEL_7.units_per_step < 600
+        assert (max(steps) - min(steps)) * LEVEL_8.units_per_step < 600
 
 
 @pytest.mark.parametrize("body", ["t[i + 0.5] = nil", "t[-i - size] = 1 t[-i] = nil"])

@@ -14,7 +14,7 @@ from tests.kv.server import Server
 from tests.support.slice_timers import EveryPausePoint, run_in_slices
 
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory
-from quorate.kv.lua.host import LEVEL_7, LimitError
+from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.slices import Slicer
@@ -232,7 +232,7 @@ def test_garbage_does_not_count(body):
 
 
 def test_long_list_is_joined_with_little_garbage():
-    sandbox, heaps = Sandbox(LEVEL_7), []
+    sandbox, heaps = Sandbox(LEVEL_8), []
 
     class Host(EchoHost):
         def call(self, _):
@@ -280,7 +280,7 @@ def test_counts_depend_neither_on_earlier_runs_nor_on_pauses():
             run(script, host=host, sandbox=sandbox)
         return host.steps, len(host.calls)
 
-    used = Sandbox(LEVEL_7)
+    used = Sandbox(LEVEL_8)
     expected = outcome(used)
     run("return #cjson.decode(ARGV[1])", b'"%s"' % (b"x" * MIB), sandbox=used)
     assert run_in_slices(lambda: outcome(used))[0] == expected
@@ -342,7 +342,7 @@ def test_script_of_level_6_pauses_at_its_commands():
 @pytest.mark.parametrize("body", ["", "redis.pcall('many')", "big()"])
 def test_script_cannot_catch_its_cancellation(catcher, body):
     functions = f"local function f() while 1 do {body} end end local function g() end"
-    host, sandbox, ends = host_with(MIB, many=[b"x"] * 3000), Sandbox(LEVEL_7), []
+    host, sandbox, ends = host_with(MIB, many=[b"x"] * 3000), Sandbox(LEVEL_8), []
     run("return 1", sandbox=sandbox)
 
     def job():

@@ -34,8 +34,8 @@ def test_maxmemory_refuses_writes_that_add_data(cluster):
 
 def test_ceiling_on_work_is_set_for_the_cluster_and_can_be_raised_again(cluster):
     talk, other = (Talk(cluster, follower) for follower in cluster.followers)
-    assert talk("CONFIG GET max-work-ms") == [[b"max-work-ms", b"2000"]]
-    wrong = [f"CONFIG SET max-work-ms {value}" for value in ("0", "60001", "1s", "10 timeout 1")]
+    assert talk("CONFIG GET max-work-ms") == [[b"max-work-ms", b"120000"]]
+    wrong = [f"CONFIG SET max-work-ms {value}" for value in ("0", "600001", "1s", "10 timeout 1")]
     assert talk(*wrong, "CONFIG SET max-work-ms 10") == [*["ERR"] * len(wrong), b"OK"]
     assert other("CONFIG GET max-work-ms") == [[b"max-work-ms", b"10"]]
     long = ("MULTI", "INCR n", "SETBIT bits 200000000 1", "EXEC")

@@ -1,10 +1,14 @@
 """A refusal at a limit is counted and reported, because libraries swallow such errors."""
 
+import json
+
 import pytest
+from tests.kv.limits.test_ceiling import SCRIPT
 from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.monitoring.test_metrics import by_label, call, metrics_of
 
 from quorate.admin.explanation import explanation
+from quorate.kv.data.script_store import sha_of
 from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
 from quorate.node.calls.error_counts import MAX_INNER_ERRORS, ErrorCounts
@@ -12,7 +16,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.refusals import RECENT_US, limit_of
 
 LONG_KEY = "k" * (NodeLimits().max_key_bytes + 1)
-ENDLESS = "return string.rep('x', 2^30)"
+ENDLESS = "return string.rep('x', 2^40)"
 """Too much work at every level, and refused before it is done."""
 OOM = f"-{out_of_memory()}\r\n".encode()
 
@@ -116,3 +120,18 @@ def test_refusals_are_forgotten_after_a_time_without_any():
     assert not findings(cluster)
     call(cluster, client, "GET", LONG_KEY)
     assert "has refused 1 command " in findings(cluster)[0]
+
+
+@pytest.mark.long
+def test_a_finding_names_an_endless_script_for_ten_minutes(cluster):
+    def overruns():
+        findings = json.loads(call(cluster, follower, "QUORATE.STATUS"))["findings"]
+        return [each["subject"] for each in findings if each["name"] == "script-overrun"]
+
+    client, follower = cluster.leader.connect(), cluster.followers[0].connect()
+    call(cluster, client, "CONFIG", "SET", "max-work-ms", "3000")
+    call(cluster, client, "EVAL", SCRIPT, 1, "queue", 10**12)
+    cluster.run(590 * SECOND)
+    assert overruns() == [f"{sha_of(SCRIPT.encode()).decode()} with the key 'queue'"]
+    cluster.run(20 * SECOND)
+    assert not overruns()

@@ -56,7 +56,7 @@ def scan_pages(
     page_names = max(1, min(_PAGE_NAMES, _PAGE_PATTERN_BYTES // (len(pattern) + 1)))
     count = caps.scan_count(context, count, page_names)
     # The other half of the steps is for one page and the reply.
-    last_step = (context.steps + context.max_steps) // 2
+    last_step = context.steps + context.batch_steps // 2
     cursor, found = read_page(cursor, min(count, page_names))
     size = sum(map(len, found))
     while cursor and count > page_names and context.steps < last_step:

@@ -87,6 +87,7 @@ class Keyspace:
         settings: the settings of the cluster; only `configure` changes them.
         max_memory: a copy of that setting, which compiled code reads faster; read-only.
         max_work_ms: a copy of that setting; read-only.
+        ceiling_ms: a copy of that property of the settings; read-only.
         max_reply_bytes: from level 7 on, the limit on a reply that an entry makes, inside a script
             too; read-only.
         evicts: a copy of that property of the settings; read-only.
@@ -103,6 +104,7 @@ class Keyspace:
         self.settings = DEFAULT_SETTINGS
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
+        self.ceiling_ms = DEFAULT_SETTINGS.ceiling_ms
         self.max_reply_bytes = _max_reply_bytes(DEFAULT_SETTINGS)
         self.counts = KeyCounts()
         self.evicts = self._marks_reads = False
@@ -144,6 +146,7 @@ class Keyspace:
             self._marks_reads = settings.evicts and policy.has_marks
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
+            self.ceiling_ms = settings.ceiling_ms
             self.max_reply_bytes = _max_reply_bytes(settings)
             self.feeds.max_size = self.max_memory + self.removal_room if self.max_memory else 0
             self.resume_key_events()

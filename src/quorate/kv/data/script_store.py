@@ -10,9 +10,10 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.kv.data.types.scripts import Function, Library, SavedScript, ScriptFigures
+from quorate.kv.data.overruns import Overruns
+from quorate.kv.data.types.scripts import Function, Library, Overrun, SavedScript, ScriptFigures
 from quorate.kv.errors import RefusedError
-from quorate.kv.lua.host import LEVEL_6, LEVEL_7
+from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.levels import Since
 
@@ -97,14 +98,15 @@ class ScriptStore:
     def __init__(self) -> None:
         self.libraries: dict[bytes, Library] = {}
         self.functions: dict[bytes, tuple[Library, Function]] = {}
-        self._sandboxes = Sandbox(LEVEL_6), Sandbox(LEVEL_7)
+        self.overruns = Overruns()
+        self._sandboxes = [Sandbox(LEVEL_6), Sandbox(LEVEL_7), Sandbox(LEVEL_8)]
         self._caches: tuple[_Cache, _Cache]
         self.flush_scripts()
         self.end_recording()
 
     def sandbox(self, level: int) -> Sandbox:
         """Returns the sandbox with the rules of a level. It is no part of the state."""
-        return self._sandboxes[level >= Since.WORK_CEILING]
+        return self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.STRING_COLLISIONS)]
 
     def begin_recording(self) -> None:
         """Records all changes for `undo`, including changes of the order of eviction."""
@@ -169,16 +171,24 @@ class ScriptStore:
             functions=len(self.functions),
             script_bytes=sum(cache.size for cache in self._caches),
             library_bytes=sum(len(library.source) for library in self.libraries.values()),
+            overruns=tuple(self.overruns.records),
         )
 
-    def saved(self) -> list[SavedScript | Library]:
+    def saved(self) -> list[SavedScript | Library | Overrun]:
         """Returns the whole state, in the order in which `restore` takes it."""
         evaluated, loaded = self._caches
-        return [*evaluated.scripts, *loaded.scripts, *self.libraries.values()]
+        return [
+            *evaluated.scripts,
+            *loaded.scripts,
+            *self.libraries.values(),
+            *self.overruns.records,
+        ]
 
-    def restore(self, saved: SavedScript | Library) -> None:
+    def restore(self, saved: SavedScript | Library | Overrun) -> None:
         if isinstance(saved, SavedScript):
             self.add(sha_of(saved.source), saved)
+        elif isinstance(saved, Overrun):
+            self.overruns.records.append(saved)
         else:
             self.libraries[saved.name] = saved
             self.functions |= {each.name.lower(): (saved, each) for each in saved.functions}

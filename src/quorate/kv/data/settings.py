@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.work import DEFAULT_MAX_WORK_MS
+from quorate.kv.work import DEFAULT_MAX_WORK_MS, SHORT_WORK_MS
 
 
 class EvictionPolicy(Enum):
@@ -51,7 +51,9 @@ class ClusterSettings(
         is_max_memory_proposed: whether it is a default that a leader has proposed.
         is_max_memory_fitted: whether the last such default came from the memory of the voters.
         eviction_policy: which keys make room at `max_memory`.
-        max_work_ms: the ceiling on the work of one command, from level 7 on; see `work`.
+        max_work_ms: the ceiling on the work of one command at level 7; see `work`. At later levels
+            too, it bounds work that can stop early, such as a scan.
+        chosen_ceiling_ms: the ceiling that `CONFIG SET` has set at level 8 or later; else 0.
         compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
         key_events: the key-space events that are published, as bits of `EventClass`.
     """
@@ -61,7 +63,8 @@ class ClusterSettings(
     is_max_memory_proposed: bool = False
     is_max_memory_fitted: bool = False
     eviction_policy: EvictionPolicy = EvictionPolicy.NO_EVICTION
-    max_work_ms: int = DEFAULT_MAX_WORK_MS
+    max_work_ms: int = SHORT_WORK_MS
+    chosen_ceiling_ms: int = 0
     compare_period_s: int = 3600
     key_events: int = 0
 
@@ -75,6 +78,12 @@ class ClusterSettings(
     lazyfree_lazy_server_del: bool = False
     lazyfree_lazy_user_del: bool = False
     lazyfree_lazy_user_flush: bool = False
+
+    @property
+    def ceiling_ms(self) -> int:
+        """The ceiling on work from level 8 on. Level 7's default counts as not set."""
+        inherited = DEFAULT_MAX_WORK_MS if self.max_work_ms == SHORT_WORK_MS else self.max_work_ms
+        return self.chosen_ceiling_ms or inherited
 
     @property
     def evicts(self) -> bool:

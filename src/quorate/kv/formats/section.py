@@ -11,7 +11,7 @@ from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.scripts import Library, SavedScript
+from quorate.kv.data.types.scripts import Library, Overrun, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
@@ -44,7 +44,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         changes: when the keys changed; only in the last section of each database.
         users: in a section of their own, if they have ever changed.
         max_memory: in a section of its own, if there is a limit.
-        script: a script or a library, each in a section of its own.
+        script: a script, a library or an overrun, each in a section of its own.
         settings: the other settings, in a section of their own, if they differ from the defaults.
         subscribers: a part of the table of subscribers, in a section of its own.
         marks: a part of the marks, each in a section of its own behind the settings.
@@ -59,7 +59,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     changes: LastChanges | None = None
     users: Users | None = None
     max_memory: int = 0
-    script: SavedScript | Library | None = None
+    script: SavedScript | Library | Overrun | None = None
     settings: ClusterSettings | None = None
     subscribers: SavedRows | None = None
     marks: MarksPart | None = None

@@ -17,7 +17,7 @@ from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.packing import Packed, unpack, with_deadline
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.types.scripts import Library, SavedScript
+from quorate.kv.data.types.scripts import Library, Overrun, SavedScript
 from quorate.kv.data.values import LastChanges, String, encodable
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import (
@@ -83,7 +83,7 @@ def _sections_without_keys(
     max_memory: int,
     settings: ClusterSettings | None,
     marks: Iterator[MarksPart],
-    scripts: list[SavedScript | Library],
+    scripts: list[SavedScript | Library | Overrun],
     subscribers: Iterator[SavedRows],
 ) -> Iterator[bytes]:
     if users.index:

@@ -26,6 +26,7 @@ class Rules(NamedTuple):
         counts_memory: whether memory has a limit of its own.
         has_shortcuts: whether calls and guards take the quicker ways of `calls.lua` and
             `shortcuts.lua`, which change the counted instructions.
+        prices_prefixes: see `SimilarStrings`.
     """
 
     first_files: tuple[str, ...]
@@ -39,6 +40,7 @@ class Rules(NamedTuple):
     units_at_once: int
     counts_memory: bool
     has_shortcuts: bool
+    prices_prefixes: bool = False
 
 
 LEVEL_6: Final = Rules(
@@ -66,6 +68,9 @@ LEVEL_7: Final = Rules(
     units_at_once=20_000,
     counts_memory=True,
     has_shortcuts=True,
+)
+LEVEL_8: Final = LEVEL_7._replace(
+    last_files=(*LEVEL_7.last_files, "collisions"), prices_prefixes=True
 )
 
 

@@ -94,7 +94,9 @@ class Runtime:
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
         self._cached_steps = 0
         self._runs = 0  # short ones in a row
-        self._strings = SimilarStrings(counts_huge=rules.counts_memory)
+        self._strings = SimilarStrings(
+            counts_huge=rules.counts_memory, prices_prefixes=rules.prices_prefixes
+        )
         tables = Tables(self._table, rules.units_at_once)
         self._bridge = Bridge(rules, tables, self._strings, self._make_room)
         sandbox = self._table(
@@ -141,6 +143,7 @@ class Runtime:
             b"add_string": self._strings.add,
             b"add_huge_string": self._strings.add_huge,
             b"note_string": self._strings.note,
+            b"compared_units": self._strings.compared_units,
             b"clear_strings": self._strings.clear,
         }
 

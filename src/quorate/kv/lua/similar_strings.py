@@ -15,6 +15,26 @@ _COUNT_UNITS: Final = 30
 _COUNTED_BYTES_PER_UNIT: Final = 32
 _PAIR_BYTES: Final = 128
 _COMPARED_BYTES_PER_UNIT: Final = 1024
+_FEW_SIMILAR: Final = 32
+_PREFIX_PAIR_BYTES: Final = 128
+_PREFIX_BYTES_PER_UNIT: Final = 256
+
+
+def _common_prefix(text: bytes, other: bytes) -> int:
+    """Returns how many bytes `memcmp` reads of two strings of one length, up to an eighth more."""
+    low, high = 0, len(text)
+    for _ in range(3):
+        middle = (low + high) // 2
+        if text.startswith(other[:middle]):
+            low = middle
+        else:
+            high = middle
+    return high
+
+
+def _hashed_bytes(text: bytes) -> bytes:
+    step = len(text) // HASHED_BYTES + 1
+    return len(text).to_bytes(3) + text[: step - 2 : -step]
 
 
 class SimilarStrings:
@@ -22,10 +42,15 @@ class SimilarStrings:
 
     Args:
         counts_huge: whether strings above 128 KiB count. Level 6 cannot pay for many of them.
+        prices_prefixes: whether a comparison costs what two strings have in common. The price of
+            earlier levels is too low for strings that differ only near their ends.
     """
 
-    def __init__(self, *, counts_huge: bool) -> None:
+    def __init__(self, *, counts_huge: bool, prices_prefixes: bool) -> None:
         self._counts_huge = counts_huge
+        self._prices_prefixes = prices_prefixes
+        self._compared_units = 0
+        self._samples: dict[bytes, bytes] = {}  # one string for each hash that has many
         # By length and hashed bytes. Most strings are alone, and a set would take 200 bytes.
         self._checksums: dict[bytes, int | set[int]] = {}
         self._huge_bytes: dict[int, int] = {}
@@ -37,14 +62,22 @@ class SimilarStrings:
             return 0
         if size > MAX_SAMPLED_BYTES:
             return self.add_huge(size) if self._counts_huge else 0
-        comparing = self.note(text)[0] * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
+        similar = self.note(text)[0]
+        if similar > _FEW_SIMILAR and self._prices_prefixes:
+            prefix = _common_prefix(text, self._samples.setdefault(_hashed_bytes(text), text))
+            comparing = similar * (_PREFIX_PAIR_BYTES + prefix) // _PREFIX_BYTES_PER_UNIT
+            self._compared_units += comparing
+        else:
+            comparing = similar * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
         return _COUNT_UNITS + size // _COUNTED_BYTES_PER_UNIT + comparing
+
+    def compared_units(self) -> int:
+        """Returns the price of comparing many similar strings since the last `clear`."""
+        return self._compared_units
 
     def note(self, text: bytes) -> tuple[int, bool]:
         """Returns how many strings have the hash of this one, and whether it is new."""
-        size = len(text)
-        step = size // HASHED_BYTES + 1
-        key, checksum = size.to_bytes(3) + text[: step - 2 : -step], crc32(text)
+        key, checksum = _hashed_bytes(text), crc32(text)
         similar = self._checksums.get(key)
         if similar is None or similar == checksum:
             self._checksums[key] = checksum
@@ -64,3 +97,5 @@ class SimilarStrings:
     def clear(self) -> None:
         self._huge_bytes.clear()
         self._checksums.clear()
+        self._samples.clear()
+        self._compared_units = 0

@@ -24,6 +24,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family
 from quorate.kv.table.shebang import FLAGS, library_name
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
+from quorate.kv.work import SHORT_WORK_MS
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
@@ -64,7 +65,7 @@ def _fcall(
         arguments,
     )
     host = ScriptHost(context, function.flags, is_read_only=is_read_only)
-    return host.run(run, cost_key(name, rest))
+    return host.run(run, cost_key(name, rest), function.name, library.source, keys)
 
 
 @_running(
@@ -111,6 +112,8 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
         raise RefusedError(f"Library '{printable(name)}' already exists")
     compile_source(context, source, is_library=True)
     host = ScriptHost(context, None, is_read_only=True)
+    if context.level >= Since.HIGH_CEILING:
+        host.lower_ceiling(SHORT_WORK_MS, "for loading a library")
     try:
         registered = context.keyspace.scripts.sandbox(context.level).inspect(source, host)
     except RefusedError as error:

@@ -7,6 +7,7 @@ from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
+from quorate.kv.data.types.scripts import ScriptCall
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left
@@ -14,7 +15,7 @@ from quorate.kv.table.context import Context, Random
 from quorate.kv.table.definition import Command, Family
 from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
-from quorate.kv.work import too_much_work
+from quorate.kv.work import STEPS_PER_MS, TOO_MUCH_WORK, too_much_work
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.reply_size import reply_bytes
@@ -24,6 +25,8 @@ LEAST_SCRIPT_BYTES: Final = 24 * 1024 * 1024
 DEFAULT_SCRIPT_BYTES: Final = 256 * 1024 * 1024
 MOST_SCRIPT_BYTES: Final = 1024 * 1024 * 1024
 """A script may hold as much as `maxmemory` if that is set, within the least and the most."""
+_MAX_MEMORY_PER_SCRIPT_BYTE: Final = 4
+"""From level 8 on, the most is this part of a large `maxmemory`."""
 MAX_LOG_LINE_BYTES: Final = 1_000
 _MAX_PENDING_EVENTS: Final = 4_096
 """Lines of `redis.log` are dropped while this many events wait for the node."""
@@ -36,6 +39,9 @@ _CHECK_STEPS: Final = 10
 """For each argument of a call by a user with rules."""
 _NEXT_POSITION: Final = 2**32
 """Each command of a script gets random numbers of its own."""
+_AFTER_OVERRUN: Final = (
+    "for now, because a long run of this script was undone; CONFIG SET max-work-ms ends that"
+)
 
 _SERVER = Family("server")
 
@@ -104,7 +110,12 @@ class ScriptHost:
             self.steps, self.max_steps = self._old_budget.first_steps, self._old_budget.max_steps
         wanted = context.keyspace.max_memory or DEFAULT_SCRIPT_BYTES
         self.max_bytes = min(max(wanted, LEAST_SCRIPT_BYTES), MOST_SCRIPT_BYTES)
+        self._max_reply_bytes = context.keyspace.max_reply_bytes
+        if context.level >= Since.SCRIPT_MEMORY:
+            self.max_bytes = max(self.max_bytes, wanted // _MAX_MEMORY_PER_SCRIPT_BYTE)
+            self._max_reply_bytes = max(self._max_reply_bytes, min(wanted, self.max_bytes))
         self._first_steps = self.steps
+        self._lowered_ceiling = ""
         self._context = context
         self._position = context.position
         self._database = context.keyspace.databases.index(context.database)
@@ -128,24 +139,43 @@ class ScriptHost:
     def used_steps(self) -> int:
         return min(self.steps, self.max_steps) - self._first_steps
 
+    def lower_ceiling(self, work_ms: int, reason: str) -> None:
+        """Ends the run after this much work, with an error that gives the reason."""
+        if (max_steps := self.steps + work_ms * STEPS_PER_MS) < self.max_steps:
+            self.max_steps, self._lowered_ceiling = max_steps, f"({work_ms} ms {reason})"
+
     def cause_of(self, error: RefusedError) -> RefusedError:
         """Returns the error of the ceiling if that is the limit which the sandbox has met."""
         is_ceiling = isinstance(error, LimitError) and self.steps > self.max_steps
+        if is_ceiling and self._lowered_ceiling:
+            return TooMuchWorkError(f"{TOO_MUCH_WORK} {self._lowered_ceiling}")
         if is_ceiling and self._old_budget is None:
-            return too_much_work(self._context.level, self._context.keyspace.max_work_ms)
+            return too_much_work(self._context.level, self._context.ceiling_ms)
         return error
 
-    def run(self, script: Callable[["ScriptHost"], Reply], cost_key: int) -> Reply:
-        """Runs a script; `cost_key` names it in `WorkMeasured`.
+    def run(
+        self,
+        script: Callable[["ScriptHost"], Reply],
+        cost_key: int,
+        name: bytes,
+        source: bytes,
+        keys: list[bytes],
+    ) -> Reply:
+        """Runs a script. `cost_key` names it in `WorkMeasured`, and the rest is its `ScriptCall`.
 
         Raises:
             RefusedError: it has reached a limit, and was undone.
         """
         context, keyspace = self._context, self._context.keyspace
         steps, max_reply_bytes = context.steps, context.max_reply_bytes
+        overruns, database = keyspace.scripts.overruns, self._database
+        if overruns.records:
+            work_ms = overruns.ceiling_ms(ScriptCall(name, source, database, keys), keyspace.clock)
+            if work_ms is not None:
+                self.lower_ceiling(work_ms, _AFTER_OVERRUN)
         context.is_scripted = True
         counts_all = context.level >= Since.REPLY_LIMIT
-        context.max_reply_bytes = keyspace.max_reply_bytes if counts_all else LARGEST_VALUE_BYTES
+        context.max_reply_bytes = self._max_reply_bytes if counts_all else LARGEST_VALUE_BYTES
         keyspace.begin_recording()
         try:
             reply = script(self)
@@ -156,6 +186,13 @@ class ScriptHost:
             if self._old_budget is not None:
                 self._old_budget.charge_undo(self)
             cause = self.cause_of(error)
+            if context.level >= Since.HIGH_CEILING:
+                overruns.note_undo(
+                    ScriptCall(name, source, database, keys),
+                    keyspace.clock,
+                    self.used_steps // STEPS_PER_MS,
+                    is_ceiling=isinstance(cause, TooMuchWorkError),
+                )
             raise RefusedError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
             keyspace.end_recording()

@@ -1,6 +1,6 @@
 """The commands on Lua scripts. All go through the log, so every node has and runs every script."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 from zlib import crc32
@@ -99,11 +99,20 @@ def _keep(context: Context, sha: bytes, source: bytes, *, is_loaded: bool) -> Sa
     return script
 
 
-def _runner(
-    context: Context, script: SavedScript, sha: bytes, keys: list[bytes], arguments: list[bytes]
-) -> Callable[[ScriptHost], Reply]:
-    sandbox = context.keyspace.scripts.sandbox(context.level)
-    return lambda host: sandbox.run_script(script.source, sha, keys, arguments, host)
+def _run(
+    context: Context,
+    script: SavedScript,
+    sha: bytes,
+    keys: list[bytes],
+    arguments: list[bytes],
+    cost: int,
+    *,
+    is_read_only: bool,
+) -> Reply:
+    sandbox, source = context.keyspace.scripts.sandbox(context.level), script.source
+    return ScriptHost(context, script.flags, is_read_only=is_read_only).run(
+        lambda host: sandbox.run_script(source, sha, keys, arguments, host), cost, sha, source, keys
+    )
 
 
 def _eval(
@@ -112,8 +121,8 @@ def _eval(
     keys, arguments = split_keys(parse_integer(numkeys), rest)
     sha = _name_of(context, source)
     script = _keep(context, sha, source, is_loaded=False)
-    host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-    return host.run(_runner(context, script, sha, keys, arguments), cost_key(source, rest))
+    cost = cost_key(source, rest)
+    return _run(context, script, sha, keys, arguments, cost, is_read_only=is_read_only)
 
 
 def _evalsha(
@@ -124,8 +133,8 @@ def _evalsha(
         name = sha.lower()
         script = context.keyspace.scripts.use(name)
         if script is not None:
-            host = ScriptHost(context, script.flags, is_read_only=is_read_only)
-            return host.run(_runner(context, script, name, keys, arguments), cost_key(sha, rest))
+            cost = cost_key(sha, rest)
+            return _run(context, script, name, keys, arguments, cost, is_read_only=is_read_only)
     raise RefusedError("No matching script. Please use EVAL.", code="NOSCRIPT")
 
 

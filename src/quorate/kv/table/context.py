@@ -116,11 +116,22 @@ class Context:
         return value
 
     @property
+    def ceiling_ms(self) -> int:
+        """The value of `max-work-ms`."""
+        keyspace = self.keyspace
+        return keyspace.ceiling_ms if self.level >= Since.HIGH_CEILING else keyspace.max_work_ms
+
+    @property
     def max_steps(self) -> int:
         """The ceiling on `steps`."""
         if self.level < Since.WORK_CEILING:
             return FIXED_MAX_STEPS
-        return self.keyspace.max_work_ms * STEPS_PER_MS
+        return self.ceiling_ms * STEPS_PER_MS
+
+    @property
+    def batch_steps(self) -> int:
+        """The work that is left for a command that can leave the rest to its next call."""
+        return min(self.max_steps - self.steps, self.keyspace.max_work_ms * STEPS_PER_MS)
 
     def spend(self, steps: int) -> None:
         """Counts work before it is done and before anything has changed. It may pause.
@@ -136,7 +147,7 @@ class Context:
     def spend_always(self, steps: int) -> None:
         """Does what `spend` does, for work that old levels count too. Its price cannot change."""
         if self.steps + steps > self.max_steps:
-            raise too_much_work(self.level, self.keyspace.max_work_ms)
+            raise too_much_work(self.level, self.ceiling_ms)
         self.steps += steps
         self._steps_to_pause -= steps
         if self._steps_to_pause < 0:

@@ -45,4 +45,4 @@ def check_write_with_feeds(
                 )
             steps += APPEND_STEPS * len(table.covering(key))
         if steps > context.max_steps:
-            raise too_much_work(context.level, context.keyspace.max_work_ms)
+            raise too_much_work(context.level, context.ceiling_ms)

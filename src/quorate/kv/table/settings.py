@@ -15,7 +15,12 @@ from msgspec.structs import replace
 from quorate.kv.data.events.notifier import parse_classes, show_classes
 from quorate.kv.data.settings import ClusterSettings, EvictionPolicy
 from quorate.kv.errors import RefusedError
-from quorate.kv.work import GREATEST_MAX_WORK_MS, LEAST_MAX_WORK_MS
+from quorate.kv.work import (
+    GREATEST_MAX_WORK_MS,
+    LEAST_MAX_WORK_MS,
+    LEVEL_7_GREATEST_MAX_WORK_MS,
+    SHORT_WORK_MS,
+)
 from quorate.protocol.integers import MAX_INTEGER, is_integer
 from quorate.protocol.levels import Since
 
@@ -99,7 +104,7 @@ CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
     "max-work-ms": ClusterSetting(
         "max_work_ms",
         Since.WORK_CEILING,
-        partial(parse_between, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS),
+        partial(parse_between, LEAST_MAX_WORK_MS, LEVEL_7_GREATEST_MAX_WORK_MS),
     ),
     "maxmemory": ClusterSetting("max_memory", Since.MAX_MEMORY, _parse_size, is_shown_earlier=True),
     "maxmemory-policy": ClusterSetting(
@@ -118,13 +123,25 @@ CLUSTER_SETTINGS: Final[dict[str, ClusterSetting]] = {
         "key_events", Since.KEY_EVENTS, parse_classes, show_classes, is_shown_earlier=True
     ),
 }
+_WITH_HIGH_CEILING: Final = CLUSTER_SETTINGS | {
+    "max-work-ms": ClusterSetting(
+        "ceiling_ms",
+        Since.HIGH_CEILING,
+        partial(parse_between, LEAST_MAX_WORK_MS, GREATEST_MAX_WORK_MS),
+    )
+}
+
+
+def settings_at(level: int) -> Mapping[str, ClusterSetting]:
+    """Returns the definitions by which a level parses and shows the settings."""
+    return _WITH_HIGH_CEILING if level >= Since.HIGH_CEILING else CLUSTER_SETTINGS
 
 
 def shown_settings(settings: ClusterSettings, level: int) -> dict[str, str]:
     """Returns the texts that `CONFIG GET` shows at a level, by name."""
     return {
         name: setting.show(getattr(settings, setting.attribute))
-        for name, setting in CLUSTER_SETTINGS.items()
+        for name, setting in settings_at(level).items()
         if level >= setting.level or setting.is_shown_earlier
     }
 
@@ -135,13 +152,15 @@ def with_changes(
     """Returns the settings after `CONFIG SET`; None if a name or a text is wrong at this level."""
     values: dict[str, Any] = {}
     for name, text in texts.items():
-        setting = CLUSTER_SETTINGS.get(name)
+        setting = settings_at(level).get(name)
         if setting is None or level < setting.level:
             return None
         try:
             values[setting.attribute] = setting.parse(text.encode())
         except RefusedError:
             return None
+    if ceiling_ms := values.pop("ceiling_ms", 0):
+        values |= {"chosen_ceiling_ms": ceiling_ms, "max_work_ms": min(ceiling_ms, SHORT_WORK_MS)}
     changed = replace(settings, **values)
     if "max_memory" in values:
         return with_chosen_limit(changed, changed.max_memory, level)

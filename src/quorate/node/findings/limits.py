@@ -87,6 +87,23 @@ def _limit_reached(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 @LIMITS.finding(
+    "script-overrun",
+    "warning",
+    cause="a script was undone at a limit after a long run, so its retries are ended early",
+    action="mend the script if it is endless; else raise `max-work-ms` or `maxmemory` with "
+    "`CONFIG SET`, which also gives it the whole ceiling again",
+)
+def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
+    for each in status.overruns:
+        call = f"{each.script} with the key {each.first_key!r}" if each.first_key else each.script
+        yield Occurrence(
+            f"the script {call} was undone after a long run, and is ended early for "
+            f"{_count(each.remaining_ms // 60_000 + 1, 'more minute')}",
+            call,
+        )
+
+
+@LIMITS.finding(
     "connections-refused",
     "warning",
     cause="the node has refused a client at --max-connections in the last 10 minutes",

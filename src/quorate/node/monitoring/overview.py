@@ -28,6 +28,7 @@ from quorate.protocol.status import (
     MemberStatus,
     NodeInfo,
     NodeStatus,
+    OverrunStatus,
     SnapshotProgress,
 )
 from quorate.raft.configuration import NodeId
@@ -331,6 +332,17 @@ class Overview:
             draft_level=self._level.levels.highest if self._level.levels.draft else 0,
             draft=self._level.levels.draft,
             machine=None if self._version is None else self._version.status(),
+            overruns=self._overruns(figures, now),
+        )
+
+    def _overruns(self, figures: Figures, now: int) -> tuple[OverrunStatus, ...]:
+        state = self._replica.state
+        date_ms = self._level.dates.cluster_date(now) or state.time_ms + state.calendar.offset_ms
+        stored_ms = date_ms - state.calendar.shift_ms
+        return tuple(
+            OverrunStatus(each.name, each.first_key, each.until_ms - stored_ms)
+            for each in figures.scripts.overruns
+            if stored_ms < each.until_ms
         )
 
     def _members(self) -> tuple[MemberStatus, ...]:

@@ -173,7 +173,7 @@ def _plan(
     """Plans the delivery for each key, and adds the keys and their entries to the reply."""
     sources = _sources(context, call)
     meter = ReplyMeter(context)
-    last_step = context.steps + (context.max_steps - context.steps) // _SHARE_OF_WORK
+    last_step = context.steps + context.batch_steps // _SHARE_OF_WORK
     planned: list[tuple[bytes, Stream, _GroupRead]] = []
     earlier: dict[bytes, tuple[Stream, _GroupRead]] = {}
     for position, (stream, after) in enumerate(sources):

@@ -39,6 +39,27 @@ class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
         return len(self.source) + sum(texts)
 
 
+class ScriptCall(msgspec.Struct, frozen=True, gc=False):
+    """A script or function with its declared keys."""
+
+    name: bytes  # the SHA-1 of a script, or the name of a function
+    source: bytes
+    database: int
+    keys: list[bytes]
+
+
+class Overrun(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
+    """A call that was undone after a long run; see `kv.data.overruns`."""
+
+    script: int  # a checksum
+    keys: int  # a checksum
+    name: str
+    first_key: str
+    index: int  # of its entry
+    until_ms: int
+    retries: int = 0  # those that have reached their lowered ceiling
+
+
 class ScriptFigures(msgspec.Struct, frozen=True):
     """How many scripts, libraries and functions there are, and their memory.
 
@@ -52,3 +73,4 @@ class ScriptFigures(msgspec.Struct, frozen=True):
     functions: int = 0
     script_bytes: int = 0
     library_bytes: int = 0
+    overruns: tuple[Overrun, ...] = ()

@@ -8,7 +8,7 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
 from quorate.kv.glob import glob_matches
-from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, shown_settings
+from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, settings_at, shown_settings
 from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
 from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
@@ -182,7 +182,7 @@ def _parse_changes(
         if name in _RANGES:
             of_node[name] = _parse(name, partial(parse_between, *_RANGES[name]), text)
         elif _is_logged(name, context.level) and not context.is_queued:
-            setting = CLUSTER_SETTINGS[name]
+            setting = settings_at(context.level)[name]
             of_cluster[name] = setting.show(_parse(name, setting.parse, text))
         else:
             _check_unchanged(printable(given), text, present.get(name), context.level)
@@ -207,7 +207,7 @@ def _set_on_node(context: NodeContext, numbers: dict[str, int]) -> None:
 
 def _check_unchanged(name: str, text: bytes, present: str | None, level: int) -> None:
     """Refuses an unknown setting, and any value other than the present one."""
-    setting = CLUSTER_SETTINGS.get(name.lower())
+    setting = settings_at(level).get(name.lower())
     if printable(text).lower() == present:
         return
     if setting is None and present is None:
