@@ -5,8 +5,8 @@ forbidden commands out of the log. For commands about the node, it is the only o
 
 A node may lag behind. So before it refuses a request or checks a login, the connection waits for a
 read index, which confirms that the node has the current users. Requests that need the cluster
-anyway wait up to the command timeout, and fail without a majority. Other requests wait briefly,
-and are then checked against the users that the node knows.
+anyway wait up to the command timeout or the end of a long command, and fail without a majority.
+Other requests wait briefly, and are then checked against the users that the node knows.
 """
 
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
@@ -138,7 +138,7 @@ class Authorizer:
                 or (is_doubtful and (is_write or needs_cluster(command)))
             )
             if needs_users and not self._logins.is_unauthenticated(state):
-                if self._waits(connection, self._limits.command_timeout_us, now):
+                if self._waits_for_cluster(connection, now):
                     return False
                 raise self._timed_out(is_write=is_write)
             if (
@@ -202,6 +202,15 @@ class Authorizer:
         auth.forget_read_index()
         auth.asked_for, auth.asked_at = connection.received, now
         return self._user_reads.wait(connection, deadline)
+
+    def _waits_for_cluster(self, connection: Connection, now: int) -> bool:
+        if self._user_reads.should_outwait(connection, now):
+            connection.auth.asked_at = now
+        if not self._waits(connection, self._limits.command_timeout_us, now):
+            return False
+        assert connection.wait is not None
+        connection.wait.input_bytes = connection.input_room()
+        return True
 
     def _waits_briefly(self, connection: Connection, now: int) -> bool:
         return self._raft.leader is not None and self._waits(connection, BRIEF_WAIT_US, now)

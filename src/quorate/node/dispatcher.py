@@ -333,7 +333,8 @@ class Dispatcher:
         slot.measure(command, arguments, size)
         if barrier is not None:
             finish = barrier.finish
-            self._waits.begin_for_reply(slot, None if finish is None else partial(finish, slot))
+            on_end = None if finish is None else partial(finish, slot)
+            self._waits.begin_for_reply(slot, on_end, reads_on=self._pending.is_stalled(now))
 
     def _block(self, waiter: Waiter, now: int) -> None:
         """Begins a call that may wait for an element; a long one when its parsing job ends."""

@@ -133,20 +133,15 @@ class OpenConnections:
     def is_congested(self, connection_id: int) -> bool:
         """Whether no more should be read from this client for now."""
         connection = self._connections.get(connection_id)
-        return connection is None or self._is_congested(connection)
-
-    def _is_congested(self, connection: Connection) -> bool:
-        if connection.closing or not self._memory.may_read(connection.id):
-            return True
-        if connection.wait is not None:
-            return connection.wait.input_bytes <= 0
-        return bool(connection.unread) or connection.is_full
+        return connection is None or connection.is_congested
 
     def client_data(self, connection_id: int, data: bytes, now: int) -> bool:
         """Handles a client's bytes; returns `is_congested`."""
         connection = self._connections.get(connection_id)
         if connection is None or connection.closing or connection.final_reply is not None:
             return self.is_congested(connection_id)
+        if connection.has_begun_write and connection.is_idle and not connection.is_incomplete:
+            connection.has_begun_write = False
         try:
             requests = connection.parser.receive(data)
         except ProtocolError as error:
@@ -163,7 +158,7 @@ class OpenConnections:
             self._authorizer.count_refusal(connection, now)  # such as an endless run of empty lines
         if connection.unread or connection.has_output or connection.closing:
             connection.activate()
-        return self._is_congested(connection)
+        return connection.is_congested
 
     def missing_bytes(self, connection_id: int) -> int:
         """Returns how many bytes a client has yet to send of a long argument."""
@@ -212,6 +207,7 @@ class OpenConnections:
         """
         connection = self._connections.get(connection_id)
         if connection is not None:
+            connection.has_input_ended = True
             connection.finish()
 
     def take_parser(self, connection_id: int) -> RequestParser | None:

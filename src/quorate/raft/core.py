@@ -250,6 +250,11 @@ class Raft(ServerState):
         """Sets whether this server, as a follower, asks to learn of each commit promptly."""
         self._acceptance.wants_commits = is_wanted
 
+    def report_pace(self, *, stalled_ms: int) -> None:
+        """Lets a leader tell its followers of its stall, and how far a majority has applied."""
+        if isinstance(self._role, Leader):
+            self._role.report_pace(applied_index=self._delivery.index, stalled_ms=stalled_ms)
+
     def abstain(self, *, is_abstaining: bool) -> None:
         """Sets whether this server neither votes nor stands for election while its log is empty.
 
@@ -422,6 +427,25 @@ class Raft(ServerState):
             or self._incoming.has_received
             or (role.has_to_send if isinstance(role, Leader) else self._remote.has_reads)
         )
+
+    @property
+    def majority_applied(self) -> int:
+        """The last entry that a majority has begun to apply, or else the leader's commit index."""
+        if isinstance(self._role, Leader):
+            return self._role.majority_applied
+        return self._acceptance.majority_applied
+
+    @property
+    def reported_at_ms(self) -> int:
+        """The cluster time in the leader's newest request; 0 unless this server follows one."""
+        return 0 if self.is_leader or self.leader is None else self._acceptance.leader_time_ms
+
+    @property
+    def leader_stalled_ms(self) -> int | None:
+        """The argument of the leader's last `report_pace`; None if that is not known."""
+        if isinstance(self._role, Leader):
+            return self._role.stalled_ms
+        return None if self.leader is None else self._acceptance.leader_stalled_ms
 
     @property
     def has_urgent(self) -> bool:
@@ -617,8 +641,10 @@ class Raft(ServerState):
         if request.entries and len(request.entries[-1].data) > self._large_entry_bytes:
             self._extend_deadlines(request.entries[-1])
         self._follow(sender, request.id)
-        if request.time_ms and self._newest_request[1] == request.id:
-            self._clock.heard(request.time_ms, self._now, term=request.term)
+        if self._newest_request[1] == request.id:
+            self._acceptance.note_pace(request)
+            if request.time_ms:
+                self._clock.heard(request.time_ms, self._now, term=request.term)
         if self._snapshot_is_lost:
             self._ask_for_snapshot(sender, request.id)
             return

@@ -84,6 +84,10 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The AppendEntries RPC (Raft §5.3); without entries it is a heartbeat (§5.2).
 
     `time_ms` is the current cluster time; 0 from a leader of an earlier release.
+
+    Raft only carries the last two fields (`Raft.report_pace`); an earlier release lacks them.
+    `majority_applied` is the last entry that a majority has applied or is applying. `stalled_ms` is
+    how long a long command has held up the leader.
     """
 
     id: Number
@@ -93,6 +97,8 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
     leader_commit: Number
     entries: tuple[Entry, ...]
     time_ms: Number = 0
+    majority_applied: Number = 0
+    stalled_ms: Number | None = None
 
 
 class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):

@@ -32,6 +32,7 @@ from quorate.replica.comparison.digester import ContentsHash, Digester
 from quorate.replica.comparison.rounds import REPEAT
 from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
+from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.ready import ReplicaReady
 from quorate.replica.records import LevelChange
@@ -59,10 +60,6 @@ FREEING_INTERVAL_US: Final = 5_000
 While clients write, the leader appends none of its own.
 """
 
-MAX_APPLY_LAG_MS: Final = 10_000
-"""A follower that starts on an entry later than this is lagging, and should shed its clients."""
-_RECENTLY_US: Final = 500_000
-
 
 class Replica(Generic[QueryT, ResultT]):
     """One node's copy of a replicated state machine.
@@ -80,6 +77,7 @@ class Replica(Generic[QueryT, ResultT]):
     Attributes:
         raft: what this node knows of the cluster; read-only.
         jobs: runs long reads, and reports whether the state is busy.
+        pace: whether long commands hold the node up, or it is far behind; read-only.
         taker: takes the snapshots; read-only.
         checksums: the checksums of recently applied entries; read-only.
         digester: computes digests of the state.
@@ -102,6 +100,8 @@ class Replica(Generic[QueryT, ResultT]):
         self.raft: ServerState = raft
         self.taker = SnapshotTaker(snapshots or SnapshotSettings())
         self.jobs = Jobs(timer, self.taker)
+        limits = limits or ReplicaLimits()
+        self.pace = Pace(raft, self.jobs, self.taker, limits.max_lag_us)
         self.checksums = Window()
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self._peer_reports: dict[NodeId, bytes] = {}
@@ -119,7 +119,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._is_behind = False  # as of then too: a leader has committed entries to apply
         self._next_expiry_at = 0
         self._last_index_at_expiry = 0
-        self._submissions = Submissions(raft, limits or ReplicaLimits())
+        self._submissions = Submissions(raft, limits)
         self._reads: IndexedReads[QueryT] = IndexedReads()
         self._reads_before_writes: ReadsBeforeWrites[QueryT, ResultT] = ReadsBeforeWrites()
 
@@ -139,20 +139,15 @@ class Replica(Generic[QueryT, ResultT]):
         return self._in_use.state.query(query)
 
     def is_working(self, now: int) -> bool:
-        """Whether long commands keep this node busy, and it keeps up with its leader.
+        """Whether long commands keep this node or its leader busy, and it keeps up.
 
         In that case its clients should wait instead of moving to another node.
         """
-        raft, paused_at = self._raft, self.jobs.paused_at
-        if paused_at is None or now > paused_at + _RECENTLY_US or raft.leader is None:
-            return False
-        index = self.state.last_applied + 1
-        if not self._has_caught_up or index <= raft.log_start.index:
-            return False
-        if raft.is_leader or index > raft.commit_index:
-            return True
-        began_ms = raft.time_ms(now) - (now - self.jobs.began_at) // 1000
-        return began_ms - raft.committed_entry(index).time_ms <= MAX_APPLY_LAG_MS
+        return (
+            self.pace.is_working(now)
+            and self._has_caught_up
+            and self.state.last_applied >= self._raft.log_start.index
+        )
 
     # ------------------------------------------------------------------ operations and reads
 
@@ -238,7 +233,10 @@ class Replica(Generic[QueryT, ResultT]):
                 break
         self._set_time(now, is_needed=bool(reads) and self._next_deadline_ms is None)
         self._submissions.interrupt_if_deposed()
-        if self.state.is_entry_open or self._is_holding:
+        state, pace = self.state, self.pace
+        if jobs.is_busy or now >= pace.check_at or self._raft.leader_stalled_ms:
+            pace.update(now, last_applied=state.last_applied, is_entry_open=state.is_entry_open)
+        if state.is_entry_open or pace.are_writes_stalled or self._is_holding:
             self._raft.postpone_forwards(now)
         if self._keys_may_expire:
             self._note_next_deadline()

@@ -53,11 +53,14 @@ class ReplicaLimits(msgspec.Struct, frozen=True, kw_only=True):
             Further writes wait until they time out. `NodeSettings` uses 256 MiB.
         max_forwarded_bytes: size of the writes that a follower has forwarded to the leader without
             an answer yet. Further writes wait.
+        max_lag_us: how far a node may be behind what a majority has applied. Beyond it, a server
+            sheds its clients, and hands leadership over.
     """
 
     max_batch_bytes: int = 1024 * 1024
     max_uncommitted_bytes: int = 64 * 1024 * 1024
     max_forwarded_bytes: int = 8 * 1024 * 1024
+    max_lag_us: int = 10_000_000
 
 
 LARGE_REPLICA_LIMITS = ReplicaLimits(max_uncommitted_bytes=256 * 1024 * 1024)

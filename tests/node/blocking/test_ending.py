@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND
 from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, PutBack
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.demand import Side
-from quorate.node.blocking.clients import MAX_INPUT_BYTES
+from quorate.node.connections.input import MAX_INPUT_BYTES
 from quorate.raft.messages import Forward
 
 

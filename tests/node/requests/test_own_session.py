@@ -39,6 +39,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Completed, Interrupted, NotProposed, ReadReady
+from quorate.replica.pace import Pace
 from quorate.replica.reads import ReadsBeforeWrites
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
@@ -71,7 +72,9 @@ class Replica:
         self.state = world.state
         self.raft = SimpleNamespace(me=1)  # only logins ask for more
         self.moved_at = None
-        self.jobs = Jobs(None, SnapshotTaker(SnapshotSettings()))
+        taker = SnapshotTaker(SnapshotSettings())
+        self.jobs = Jobs(None, taker)
+        self.pace = Pace(self.raft, self.jobs, taker, SECOND)
 
     def is_working(self, _now):
         return False

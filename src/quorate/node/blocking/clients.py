@@ -32,7 +32,7 @@ from quorate.node.blocking.queues import WaitQueues
 from quorate.node.blocking.read_groups import ReadGroups
 from quorate.node.blocking.shared_replies import SharedReplies
 from quorate.node.blocking.turns import Turns
-from quorate.node.calls.request_sizes import REQUEST_BYTES, pending_bytes
+from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.wait import Wait, WaitReason
@@ -53,8 +53,6 @@ from quorate.wire.resp_reply import encode_error, encode_integer
 
 WAITER_BYTES: Final = 4 * 1024
 """Waiters may take this much memory for each possible connection, plus `node_pending_bytes`."""
-MAX_INPUT_BYTES: Final = 64 * 1024
-"""The node reads this much behind a waiter, in order to see the end of the client's input."""
 MAX_SERVED: Final = 250
 """How many queues and waiters are served at a time, so that the node keeps answering its peers."""
 READERS_PER_SERVED: Final = 4
@@ -181,7 +179,7 @@ class BlockedClients:
 
     def _await_read(self, waiter: Waiter, slot: ReplySlot) -> None:
         slot.is_muted, waiter.slot = waiter.is_muted, slot
-        self._waits.begin_for_reply(slot, partial(self._read_ended, waiter))
+        self._waits.begin_for_reply(slot, partial(self._read_ended, waiter), reads_on=True)
 
     def _examine(self, waiter: Waiter, _result: Reply) -> Reply:
         self._probes.examine(waiter, {})
@@ -456,7 +454,7 @@ class BlockedClients:
         deadline = self._overdue_at(waiter) if waiter.is_ending else waiter.deadline
         wait = Wait(WaitReason.ELEMENT, deadline, partial(self._wait_ended, waiter))
         wait.on_input_end = partial(self._input_ended, waiter)
-        wait.input_bytes = _input_room(waiter.connection)
+        wait.input_bytes = waiter.connection.input_room()
         self._waits.begin(waiter.connection, wait)
 
     def _overdue_at(self, waiter: Waiter) -> int:
@@ -519,12 +517,3 @@ def _close(connection: Connection) -> None:
     """Ends a connection after its earlier replies. Requests behind the waiter are dropped."""
     connection.unread.clear()
     connection.final_reply = connection.final_reply or b""
-
-
-def _input_room(connection: Connection) -> int:
-    room = MAX_INPUT_BYTES
-    for arguments in connection.unread:
-        room -= pending_bytes(arguments) - REQUEST_BYTES
-        if room <= 0:
-            break
-    return room

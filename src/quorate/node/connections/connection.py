@@ -255,6 +255,15 @@ class Connection(ConnectionInput):
         )
 
     @property
+    def is_congested(self) -> bool:
+        """Whether no more should be read from this client for now."""
+        if self.closing or not self._memory.may_read(self.id):
+            return True
+        if self.wait is not None:
+            return self.wait.input_bytes <= 0
+        return bool(self.unread) or self.is_full
+
+    @property
     def room(self) -> int:
         """How many bytes may be sent to this client now; the last reply may exceed them.
 

@@ -4,12 +4,21 @@ A request leaves `unread` when the `Dispatcher` takes it. `Connection` has it fr
 """
 
 from collections import deque
+from typing import Final
 
 from quorate.kv.table.definition import Definition
+from quorate.node.calls.request_sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.connections.state import AuthState, ConnectionState
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
+
+MAX_INPUT_BYTES: Final = 64 * 1024
+"""The node reads this much behind a long wait, in order to see the end of the client's input."""
+WAITING_LIBRARIES: Final = (b"ioredis", b"iovalkey", b"node-redis", b"redis-py(celery")
+"""How the names of libraries begin that do not resend a command because its reply is late."""
+NO_RESEND: Final = b"no-resend"
+"""Any other client promises that with a name that ends in this word."""
 
 
 class ConnectionInput:
@@ -29,6 +38,8 @@ class ConnectionInput:
         unread: parsed requests that are not handled yet. Their timeouts have not begun.
         final_reply: sent after all of `unread` is answered, before the connection ends; None while
             the client may send more.
+        has_input_ended: whether the client has closed its side, or the node reads no more.
+        has_begun_write: whether a plain write has begun since the client last had all its replies.
         is_incomplete: whether only the beginning of a request has arrived.
         wait: why `unread` is not being handled; None if the connection does not wait.
         received: how many requests have arrived.
@@ -45,6 +56,8 @@ class ConnectionInput:
         "command_name",
         "descriptor",
         "final_reply",
+        "has_begun_write",
+        "has_input_ended",
         "id",
         "is_incomplete",
         "opened_at",
@@ -68,6 +81,8 @@ class ConnectionInput:
         self.parser = RequestParser(limits.request)
         self.unread: deque[list[bytes]] = deque()
         self.final_reply: bytes | None = None
+        self.has_input_ended = False
+        self.has_begun_write = False
         self.is_incomplete = False
         self.wait: Wait | None = None
         self.received = 0
@@ -83,6 +98,21 @@ class ConnectionInput:
     def has_present_users(self) -> bool:
         """Whether the node knows all changes of the users that preceded the current request."""
         return self.request_number <= self.auth.present_for
+
+    @property
+    def may_resend(self) -> bool:
+        """Whether the client may send a plain write a second time if its reply is late."""
+        state = self.state
+        return not (state.library.startswith(WAITING_LIBRARIES) or state.name.endswith(NO_RESEND))
+
+    def input_room(self) -> int:
+        """Returns the `Wait.input_bytes` for a wait that may be long."""
+        room = MAX_INPUT_BYTES
+        for arguments in self.unread:
+            room -= pending_bytes(arguments) - REQUEST_BYTES
+            if room <= 0:
+                break
+        return room
 
     @property
     def is_blocked(self) -> bool:

@@ -34,12 +34,17 @@ class WaitList:
         if wait.deadline is not None:
             heapq.heappush(self._deadlines, (wait.deadline, wait.number))
 
-    def begin_for_reply(self, slot: ReplySlot, on_end: Callable[[int], None] | None = None) -> None:
+    def begin_for_reply(
+        self, slot: ReplySlot, on_end: Callable[[int], None] | None = None, *, reads_on: bool
+    ) -> None:
         """Lets a connection wait for the reply to a request, which has its own timeout.
 
-        `on_end` may still replace the outcome of a write in `slot.reply`.
+        `on_end` may still replace the outcome of a write in `slot.reply`. With `reads_on`, the
+        node notices meanwhile if the client disconnects.
         """
         wait = Wait(WaitReason.REPLY, None, on_end)
+        if reads_on:
+            wait.input_bytes = slot.connection.input_room()
         self.begin(slot.connection, wait)
         self._slots[wait.number] = slot
 

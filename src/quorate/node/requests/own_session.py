@@ -250,6 +250,11 @@ class OwnSession:
         self._settle_rest(write, refusal if never_executed else UNKNOWN)
         self._pop_answered()
 
+    def detach(self, write: PendingWrite, slot: ReplySlot) -> None:
+        """Answers a submitted write with `UNKNOWN`, and goes on with it for another slot."""
+        self._settle_rest(write, UNKNOWN)
+        write.slot = slot
+
     def abandon_all(self) -> None:
         """Settles every write with `UNKNOWN`."""
         for write in (*self._outstanding, *self._queued):

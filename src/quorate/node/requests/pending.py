@@ -21,6 +21,7 @@ from quorate.node.calls.requests import (
 from quorate.node.connections.connection import Answers, Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
+from quorate.node.requests.held_writes import HeldWrites
 from quorate.node.requests.node_writes import NodeWrites
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.requests.reads_with_writes import ReadsWithWrites
@@ -67,6 +68,7 @@ class PendingRequests:
             a request is in its backlog.
         node_writes: the writes of the node that are never abandoned.
         slow_writes: bounds the requests that may take long.
+        held_writes: keeps plain writes out of the log during a long command.
         refusal: the answer to all requests while this node cannot serve.
         is_busy: whether long commands keep the node busy.
         busy_at: when `is_busy` was last true.
@@ -82,6 +84,7 @@ class PendingRequests:
     ) -> None:
         self.unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
         self.slow_writes = SlowWrites()
+        self.held_writes = HeldWrites(replica.pace)
         self.refusal: bytes | None = None
         self.is_busy = False
         self.busy_at = -1
@@ -124,6 +127,16 @@ class PendingRequests:
         if self.is_busy:
             self.busy_at = now
 
+    def is_stalled(self, now: int) -> bool:
+        """Whether a request that arrives now may have to wait for a long command."""
+        pace = self._replica.pace
+        return pace.are_writes_stalled or pace.is_held_up(now)
+
+    def waits_for_long_command(self, now: int) -> bool:
+        """Whether a long stall is the reason why requests get no answer."""
+        replica = self._replica
+        return replica.pace.is_held_up(now) and replica.is_working(now) and not self.is_leaving
+
     def leave(self) -> None:
         """Stops extending the deadlines of requests, because the node is shutting down."""
         self.is_leaving = True
@@ -145,6 +158,7 @@ class PendingRequests:
         if (
             not connection.backlog
             and connection.may_begin(request)
+            and not self.held_writes.hold(slot, now)
             and (not request.cost_keys or self.slow_writes.admit(slot, request.cost_keys))
         ):
             self._begin(request, slot)
@@ -214,6 +228,7 @@ class PendingRequests:
         slot.connection.begin(slot)
         if isinstance(request, Write):
             slot.connection.written_bytes += len(request.command)
+            slot.connection.has_begun_write = True
             self.unanswered[slot] = write = PendingWrite(slot, [request.command])
             self._own_session.add(write)
             self._joinable = write
@@ -234,11 +249,12 @@ class PendingRequests:
     # ------------------------------------------------------------------ the backlog
 
     def can_begin_backlog(self, connection: Connection) -> bool:
-        """Whether the first request of a backlog waits neither for earlier ones nor in a lane."""
+        """Whether the first request of a backlog has nothing to wait for."""
         if not connection.backlog:
             return False
         request, slot = connection.backlog[0]
-        return slot not in self.slow_writes.waiting and connection.may_begin(request)
+        is_queued = slot in self.slow_writes.waiting or slot in self.held_writes.slots
+        return not is_queued and connection.may_begin(request)
 
     def begin_backlog(self, connection: Connection, now: int) -> None:
         """Begins the requests of a backlog that do not have to wait any more."""
@@ -247,24 +263,35 @@ class PendingRequests:
             connection.written_bytes = connection.reserved_bytes = 0
         while connection.backlog:
             reads, precede_write = connection.leading_reads()
-            if reads_run_with_writes and reads and precede_write:
+            if reads_run_with_writes and reads and precede_write and not self.is_stalled(now):
                 sizes = self._reads_with_writes.reserve(connection, reads)
                 if sizes is not None:
                     self._begin_with_write(connection, sizes, now)
                     continue
             for _ in range(max(1, reads)):
                 request, slot = connection.backlog[0]
-                if not connection.may_begin(request):
+                if not self.can_begin_backlog(connection) or self.held_writes.hold(slot, now):
                     return
                 if request.cost_keys and not self.slow_writes.admit(slot, request.cost_keys):
                     return
                 self._begin(*self._take_from_backlog(connection, now))
 
+    def _begin_released(self, now: int) -> None:
+        """Begins the writes that have waited for the end of a stall, or drops them."""
+        for slot in self.held_writes.take_released(now):
+            if self.held_writes.is_unwanted(slot):
+                self.refuse_backlog(slot.connection, arrived_by=now)
+            else:
+                self.begin_backlog(slot.connection, now)
+
     def _begin_admitted(self, now: int) -> None:
         """Begins the slow writes that have waited for their turn."""
         while admitted := self.slow_writes.take_admitted():
             for slot in admitted:
-                self._begin_or_defer(slot, now)
+                if self.held_writes.hold(slot, now):
+                    self.slow_writes.remove(slot)
+                else:
+                    self._begin_or_defer(slot, now)
 
     def _begin_or_defer(self, slot: ReplySlot, now: int) -> None:
         """Begins a slow write, unless its client might send it again before it has the reply.
@@ -278,7 +305,7 @@ class PendingRequests:
         if is_late and connection.final_reply is not None:  # the client has closed its side
             self.refuse_backlog(connection, arrived_by=now)
             return
-        if is_late and self.is_busy and silence_us < 2 * timeout_us:
+        if is_late and self.is_busy and silence_us < 2 * timeout_us and connection.may_resend:
             self.slow_writes.defer(slot, connection.backlog[0][0].cost_keys)
             self.restart_timeout(slot, now)
             return
@@ -296,9 +323,17 @@ class PendingRequests:
             self.unanswered.move_to_end(slot)
 
     def _take_from_backlog(self, connection: Connection, now: int) -> tuple[Request, ReplySlot]:
-        """Removes the first request of a backlog. Its timeout counts from now."""
+        """Removes the first request of a backlog. Its timeout counts from now.
+
+        A write that was held keeps its timeout while that can still precede its client's.
+        """
         request, slot = connection.backlog.popleft()
-        self.restart_timeout(slot, now)
+        if not (
+            slot.kind is Write
+            and connection.answered_at <= slot.arrived_at <= self._replica.pace.long_stall_at
+            and now < slot.arrived_at + self._limits.command_timeout_us * 4 // 3
+        ):
+            self.restart_timeout(slot, now)
         return request, slot
 
     def _begin_with_write(self, connection: Connection, sizes: list[int], now: int) -> None:
@@ -330,6 +365,8 @@ class PendingRequests:
         Returns:
             Whether there were new reads.
         """
+        if self.held_writes.slots:
+            self._begin_released(now)
         if self.slow_writes.waiting:
             self._begin_admitted(now)
         if self._needs_commit_index:
@@ -371,6 +408,7 @@ class PendingRequests:
     def retry_deadline(self) -> int | None:
         """Returns when `submit` has something to repeat."""
         due = self.node_writes.session.deadline() if self._may_submit_node_writes else None
+        due = earliest(due, self.held_writes.deadline())
         if not self._can_submit:
             return due
         return earliest(due, earliest(self._own_session.deadline(), self._operations.deadline()))
@@ -481,6 +519,7 @@ class PendingRequests:
     def forget(self, connection: Connection) -> None:
         """Forgets the requests of a client that has disconnected, unless they are under way."""
         for slot in connection.slots_not_running():
+            self.held_writes.slots.pop(slot, None)
             self.slow_writes.remove(slot)
             self._memory.pending_bytes -= slot.size
             self.unanswered.pop(slot, None)
@@ -512,6 +551,17 @@ class PendingRequests:
                 while slot.reply is None:  # earlier requests of the backlog first
                     self._refuse_first_of_backlog(slot.connection, refusal)
 
+    def detach(self, write: PendingWrite, now: int) -> None:
+        """Answers a submitted write with `UNKNOWN`, and completes it as one of the node's own.
+
+        A write that shares its entry with a long command is postponed. If it were abandoned, it
+        would never be executed, although it may be the only record of a job that was popped.
+        """
+        slot = self.no_client().new_slot(Write(b""), size=write.slot.size, now=now)
+        del self.unanswered[write.slot]
+        self.unanswered[slot] = write
+        self._own_session.detach(write, slot)
+
     def abandon_lost_reads(self) -> None:
         """Answers the reads that ran with writes of a session that has ended."""
         for lost in self._reads_with_writes.take_lost(self._own_session.session):
@@ -524,6 +574,7 @@ class PendingRequests:
 
     def _refuse_first_of_backlog(self, connection: Connection, refusal: bytes | None) -> None:
         _, slot = connection.backlog[0]
+        self.held_writes.slots.pop(slot, None)
         self.slow_writes.remove(slot)
         self.unanswered.pop(slot, None)
         self._memory.pending_bytes -= slot.size

@@ -2,16 +2,19 @@
 
 A request times out after `command_timeout_us` without an outcome. The timeout starts when the
 request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
-transit, and while long commands keep the node busy. On a busy node, a client's plain write gets
-only half a timeout more, because redis-py sends it a second time after 5 s of silence. The same
-holds for a read that runs with such a write: the write's reply waits for it, and nothing else ends
-it if this node never applies the write.
+transit, and while long commands keep the node busy. On a busy node, a plain write in the log gets
+only half a timeout more if its client may resend it, as redis-py does after 5 s of silence. That
+also holds for a read that runs with such a write, and for the cases in `held_writes`. A node that
+is far behind extends no timeout.
 """
+
+from operator import attrgetter
 
 from quorate.kv.query import Query
 from quorate.node.calls.requests import ReadBeforeWrite, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
+from quorate.node.requests.held_writes import may_write_twice
 from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite
 from quorate.node.requests.session_requests import PendingOperation
@@ -39,6 +42,7 @@ class Timeouts:
         self._replica = replica
         self._timeout_us = limits.command_timeout_us
         self._finishes_begun = False
+        self._is_unsorted = False
 
     @property
     def waiting_since(self) -> int | None:
@@ -112,34 +116,51 @@ class Timeouts:
     def _abandon_due(self, now: int) -> None:
         while self._unanswered:
             slot, request = next(iter(self._unanswered.items()))
-            if self._due(slot) > now:
+            if self._due(slot) <= now:
+                if self._pending.is_leaving or not self._extend(slot, request, now):
+                    self._time_out(slot, request, now)
+            elif self._is_unsorted:
+                self._is_unsorted = False
+                for each in sorted(self._unanswered, key=attrgetter("deadline")):
+                    self._unanswered.move_to_end(each)
+            else:
                 return
-            if self._pending.is_leaving or not self._extend(slot, request, now):
-                self._time_out(slot, now)
 
     def _extend(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
         """Gives an overdue request more time if there is a reason; returns whether it did."""
         served_at = slot.connection.served_at
         if (
-            request is not None
+            (request is not None or self._pending.waits_for_long_command(now))
             and served_at is not None
             and slot.deadline < served_at + self._timeout_us
         ):
             self._pending.restart_timeout(slot, served_at)  # as the client's timeout does
-        elif request is None or self._makes_progress(slot, request, now):
+            self._is_unsorted = True
+        elif self._may_wait(slot, request, now):
             self._pending.restart_timeout(slot, now)
             self._slow_writes.end_deferral(slot)
         else:
             return False
         return True
 
+    def _may_wait(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> bool:
+        pending, connection = self._pending, slot.connection
+        held = pending.held_writes
+        if connection.id != NO_CLIENT and pending.waits_for_long_command(now):
+            return not (held.is_unwanted(slot) or may_write_twice(connection))
+        if request is None:  # otherwise it shares the fate of the request that it waits for
+            return pending.is_busy or slot not in held.slots
+        return self._makes_progress(slot, request, now)
+
     def _makes_progress(self, slot: ReplySlot, request: PendingRequest, now: int) -> bool:
-        """Whether a request waits for long commands, or for large data that is on its way."""
+        """Whether a request waits for a busy node, or for large data that is on its way."""
         is_busy, moved_at = self._pending.is_busy, self._replica.moved_at
-        is_plain_write = slot.kind is Write and slot.connection.id != NO_CLIENT
-        if is_busy and not is_plain_write and slot.kind is not ReadBeforeWrite:
+        may_be_resent = (
+            slot.kind is Write and slot.connection.id != NO_CLIENT and slot.connection.may_resend
+        )
+        if is_busy and not may_be_resent and slot.kind is not ReadBeforeWrite:
             return True
-        if not self.extends_deadlines:
+        if not self.extends_deadlines or self._replica.pace.is_far_behind:
             return False
         if self._replica.raft.handles_large_entry:
             return True
@@ -152,11 +173,20 @@ class Timeouts:
         writing_us = size // SLOWEST_DISK_BYTES_PER_US if size > LARGE_DATA_BYTES else 0
         return now < slot.arrived_at + self._timeout_us + writing_us
 
-    def _time_out(self, slot: ReplySlot, now: int) -> None:
+    def _time_out(self, slot: ReplySlot, request: PendingRequest | None, now: int) -> None:
         """Abandons a request, and the requests that have waited a whole timeout for it."""
         pending, arrived_by = self._pending, now - self._timeout_us
-        pending.abandon(slot)
+        is_held_up = pending.waits_for_long_command(now)
+        if (
+            is_held_up
+            and isinstance(request, PendingWrite)
+            and request.submissions
+            and slot.reply is None
+        ):
+            pending.detach(request, now)
+        else:
+            pending.abandon(slot)
         pending.refuse_backlog(slot.connection, arrived_by=arrived_by)
-        if slot in self._slow_writes.running:
+        if slot in self._slow_writes.running and not is_held_up:
             for waiting in [*self._slow_writes.waiting]:
                 pending.refuse_backlog(waiting.connection, arrived_by=arrived_by)

@@ -28,6 +28,17 @@ class UserReads:
         self.waiting[ticket] = connection
         return Wait(WaitReason.USERS, deadline, partial(self._cancel, ticket))
 
+    def should_outwait(self, connection: Connection, now: int) -> bool:
+        """Whether a long command delays the read, and the client can safely wait for its end."""
+        return (
+            self._pending.waits_for_long_command(now)
+            and not connection.has_input_ended
+            and not (
+                connection.may_resend
+                and (connection.has_begun_write or connection.input_room() <= 0)
+            )
+        )
+
     def read_ready(self, ticket: int) -> None:
         """Wakes the connection of a read in `waiting`.
 

@@ -4,6 +4,7 @@ from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.comparison_status import Quarantine
 
 UNCONFIRMED = "unconfirmed"
+BEHIND = "behind"
 NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"
 
 
@@ -17,6 +18,7 @@ class ServingState:
         quarantine: why its state may be wrong; None if nothing suggests that.
         was_removed: whether it was removed from the cluster permanently.
         is_unconfirmed: whether reads through it time out.
+        is_far_behind: whether it lacks what a majority applied long ago; see `replica.pace`.
         is_healing_ordered: whether the driver has to end the node, and to set its files aside.
     """
 
@@ -24,6 +26,7 @@ class ServingState:
         self.quarantine: Quarantine | None = None
         self.was_removed = False
         self.is_unconfirmed = False
+        self.is_far_behind = False
         self.is_healing_ordered = False
         self._data_id = data_id
 
@@ -34,7 +37,9 @@ class ServingState:
             return "quarantined"
         if self.was_removed:
             return "removed"
-        return UNCONFIRMED if self.is_unconfirmed else ""
+        if self.is_unconfirmed:
+            return UNCONFIRMED
+        return BEHIND if self.is_far_behind else ""
 
     def order_healing(self, data_id: bytes) -> None:
         """Executes `QUORATE.MEMBER HEAL`, or raises `RefusedError`."""

@@ -1,9 +1,12 @@
 """Detects that a node has been unable to serve for longer than an election explains.
 
 A known leader proves nothing: the node's own messages may be lost, or it may be far behind. So a
-probe decides: a linearizable read. It is made only after the node has had no leader or no state for
-a while, or a request has waited. If the probe takes too long, the node is unconfirmed until the
-probe succeeds.
+probe decides: a linearizable read. It is made only after the node has had no leader, no state or
+only late messages for a while, or a request has waited. If the probe takes too long, the node is
+unconfirmed until the probe succeeds.
+
+Progress excuses a slow probe, but only until the node is far behind (`replica.pace`). That needs no
+request: subscribers, caches and blocked clients send none.
 """
 
 from typing import Final
@@ -26,7 +29,7 @@ class ServingWatch:
 
     Args:
         replica: makes the read.
-        state: gets `is_unconfirmed`.
+        state: gets `is_unconfirmed` and `is_far_behind`.
 
     Attributes:
         is_probing: whether the read is under way, so that `take_reports` is needed; read-only.
@@ -53,15 +56,19 @@ class ServingWatch:
         self._served_at = 0
         self._probed_at = 0
         self._fails_at = 0
+        self._next_handover_at = 0
 
     def check(self, now: int, *, waiting_since: int | None) -> bool:
-        """Updates `is_unconfirmed`; returns whether the replica got a new read.
+        """Updates the state; returns whether the replica got a new read.
 
         Args:
             now: the present time.
             waiting_since: when the oldest unanswered request began, if there is one.
         """
         was_probing = self.is_probing
+        self._state.is_far_behind = self._replica.pace.is_far_behind
+        if self._state.is_far_behind and now >= self._next_handover_at:
+            self._hand_over(now)
         if self._state.is_unconfirmed:
             self.deadline = None
         elif self._is_merely_busy(now):
@@ -82,14 +89,21 @@ class ServingWatch:
             self.is_probing = self._state.is_unconfirmed = False
             self._doubted_at = self.deadline = None
             self._served_at = self.check_at = now
+            self._replica.pace.note_confirmed_read()
         elif any(isinstance(report, Completed | ReadAnswered | ReadReady) for report in others):
             # The node is slow, but serves: the read gets as much time as a client's.
             self._fails_at = max(self._fails_at, self._probed_at + self._timeout_us)
         return others
 
+    def _hand_over(self, now: int) -> None:
+        """Lets another node lead, if this one does: all writes wait for the leader's results."""
+        successor = self._replica.successor(now)
+        if successor is not None and self._replica.transfer_leadership(successor, now):
+            self._next_handover_at = now + self._timeout_us
+
     def _probe_if_due(self, now: int, waiting_since: int | None) -> None:
         since = None if waiting_since is None else max(waiting_since, self._served_at)
-        if self._lacks_leader_or_state:
+        if self._lacks_leader_or_state or self._replica.pace.are_reports_late:
             since = min(each for each in (since, self._doubted_at, now) if each is not None)
         self._doubted_at = since
         if since is None:
@@ -112,6 +126,8 @@ class ServingWatch:
     def _is_merely_busy(self, now: int) -> bool:
         """Whether a long command or a large value delays everything, as on any other node."""
         replica = self._replica
+        if replica.pace.are_reports_late and not replica.pace.is_held_up(now):
+            return False
         if replica.is_working(now) or replica.raft.handles_large_entry:
             return True
         is_moving = replica.moved_at is not None and now < replica.moved_at + self._probe_us

@@ -19,13 +19,27 @@ class Acceptance:
 
     Attributes:
         wants_commits: see `AppendEntriesAnswer`.
+        majority_applied: see `Raft.majority_applied`.
+        leader_time_ms: see `Raft.reported_at_ms`.
+        leader_stalled_ms: see `Raft.leader_stalled_ms`.
     """
 
     def __init__(self, persistence: Persistence, outbox: Outbox) -> None:
         self.wants_commits = False
+        self.majority_applied = 0
+        self.leader_time_ms = 0
+        self.leader_stalled_ms: int | None = None
         self._persistence = persistence
         self._log = persistence.log
         self._outbox = outbox
+
+    def note_pace(self, request: AppendEntries) -> None:
+        """Keeps what the leader's newest request reports."""
+        self.leader_time_ms = request.time_ms
+        self.leader_stalled_ms = stalled_ms = request.stalled_ms
+        self.majority_applied = (
+            request.leader_commit if stalled_ms is None else request.majority_applied
+        )
 
     def accept(
         self, sender: NodeId, request: AppendEntries, *, commit_index: int, applied_index: int

@@ -86,6 +86,8 @@ class Leader:
         transfer: the handover of leadership in progress, if any.
         lacks_date: whether cluster time has paused, and no entry has recorded the Unix time since.
         is_quarantined: whether it leads only to pass its log on (`Raft.quarantine`).
+        majority_applied: see `AppendEntries`.
+        stalled_ms: see `AppendEntries`.
     """
 
     def __init__(
@@ -122,6 +124,8 @@ class Leader:
         self._track_members(now)
         self.transfer: LeadershipTransfer | None = None
         self.is_quarantined = False
+        self.majority_applied = 0
+        self.stalled_ms: int | None = None
 
     # ------------------------------------------------------------------ the log
 
@@ -235,6 +239,16 @@ class Leader:
         ]
         prompt = [node for node in able if not self._lags_in_applying(self.progress[node])]
         return max(prompt or able, key=self.match_index_of, default=None)
+
+    def report_pace(self, *, applied_index: int, stalled_ms: int) -> None:
+        """Renews what requests report. The beginning and the end of a stall are sent at once."""
+        if bool(stalled_ms) != bool(self.stalled_ms):
+            for progress in self.progress.values():
+                progress.last_sent_at = None
+        self.stalled_ms = stalled_ms
+        self.majority_applied = self._configuration.majority_value(
+            lambda node: applied_index if node == self._me else self.progress[node].applied_index
+        )
 
     def _lags_in_applying(self, progress: Progress) -> bool:
         """Whether the entries that a follower has yet to apply span an election timeout."""
@@ -411,6 +425,8 @@ class Leader:
                     leader_commit=commit_index,
                     entries=entries,
                     time_ms=self.time_ms(now),
+                    majority_applied=self.majority_applied,
+                    stalled_ms=self.stalled_ms,
                 ),
             )
             progress.sent(
@@ -494,6 +510,8 @@ class Leader:
                 leader_commit=commit_index,
                 entries=(),
                 time_ms=self.time_ms(now),
+                majority_applied=self.majority_applied,
+                stalled_ms=self.stalled_ms,
             ),
         )
         self._note_sent(progress, request_id, commit_index=min(commit_index, previous), now=now)

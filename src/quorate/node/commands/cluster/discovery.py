@@ -50,6 +50,9 @@ def identity(context: NodeContext) -> Reply:
 def busy(context: NodeContext) -> Reply:
     replica = context.node.replica
     is_working = replica.is_working(context.now) or replica.raft.handles_large_entry
+    # A long read may leave its node far behind, but would do that to the next node too.
+    is_reading = replica.jobs.is_busy and not replica.state.is_entry_open
+    is_working |= is_reading and replica.pace.is_far_behind
     return int(is_working or bool(context.gateway.long_requests))
 
 

@@ -1,0 +1,164 @@
+"""Tells a node that waits for a long command from one that is far behind.
+
+Both apply nothing for a while, but their clients need opposite things. A long entry holds up every
+node, so clients should stay. A node that alone is behind should send them away.
+
+A *stall* begins with a job that pauses. After a long job it lasts until the entries that have
+queued up meanwhile are applied too. Nodes execute an entry at different speeds, and the results of
+writes come from the leader. So the leader reports its stall to the followers.
+
+It also reports how far a majority has got. A node's *lag* is the age of the oldest such report that
+the node has not reached. It needs no common clock, and it is the same for every cause: line, disk,
+processor or snapshot. While a majority is inside a long entry, the reports stand still. Afterwards
+a slower node gets a grace in proportion to that time.
+
+The reports themselves may queue up on a line. Their times then fall behind this node's clock. A
+drifting clock looks the same, so that is only a suspicion, which a linearizable read settles.
+"""
+
+from collections import deque
+from typing import Final
+
+from quorate.raft.core import Raft
+from quorate.replica.jobs import Jobs
+from quorate.replica.snapshot_taker import SnapshotTaker
+
+MIN_STALL_US: Final = 50_000
+"""A shorter job is ordinary work: an entry of quick commands may take half of this."""
+LONG_STALL_US: Final = 500_000
+"""From this length on, clients may time out during a stall."""
+AFTERMATH_US: Final = 3_000_000
+"""The time for the requests that have queued up in a long stall, or for an election during it."""
+GRACE_FACTOR: Final = 3
+"""A node may need this multiple of a majority's time for an entry, in addition to that time."""
+_RECOVERY_DIVISOR: Final = 5
+"""A node that is far behind serves again when its lag is this fraction of the limit."""
+_RECENTLY_US: Final = 500_000
+_CHECK_PERIOD_US: Final = 100_000
+_MAX_STEP_US: Final = 2_000_000
+"""No more of a gap between two checks counts: the other nodes may have been paused too."""
+_MAX_GOALS: Final = 16_384
+
+
+class Pace:
+    """The stalls and the lag of one replica. The attributes are read-only.
+
+    Args:
+        max_lag_us: the lag beyond which the node is far behind.
+
+    Attributes:
+        check_at: unless a job is paused, `update` has nothing to do before this time.
+        are_writes_stalled: whether a new write would wait behind a long command.
+        long_stall_at: when this node or its leader was last in a long stall.
+        lag_us: how long ago a majority was where this node is now.
+        is_far_behind: whether the lag has exceeded its limit, and has not become small since.
+        are_reports_late: whether the lag may be much greater than `lag_us`.
+    """
+
+    def __init__(self, raft: Raft, jobs: Jobs, taker: SnapshotTaker, max_lag_us: int) -> None:
+        self.check_at = 0
+        self.are_writes_stalled = False
+        self.long_stall_at = -AFTERMATH_US
+        self.lag_us = 0
+        self.is_far_behind = False
+        self.are_reports_late = False
+        self._raft = raft
+        self._jobs = jobs
+        self._taker = taker
+        self._max_lag_us = max_lag_us
+        self._stalled_since: int | None = None
+        self._stall_end: int | None = None  # the commit index at the end of the long job
+        self._led_at = -AFTERMATH_US
+        self._checked_at = 0
+        self._run_us = 0  # a clock that skips pauses of the process
+        self._goals: deque[tuple[int, int]] = deque()  # a majority's index, and `_run_us` then
+        self._least_offset_us: int | None = None  # of this node's clock from the reports
+        self._grace_us = 0
+        self._grace_until = 0
+
+    def is_held_up(self, now: int) -> bool:
+        """Whether a long stall lasts or has just ended, here or on the leader."""
+        return now < self.long_stall_at + AFTERMATH_US
+
+    def is_working(self, now: int) -> bool:
+        """Whether long commands delay this node, and another node would serve no sooner."""
+        if self.is_far_behind:
+            return False
+        if self.is_held_up(now):
+            return now < self._led_at + AFTERMATH_US
+        paused_at = self._jobs.paused_at
+        has_paused = paused_at is not None and now <= paused_at + _RECENTLY_US
+        return has_paused and self._raft.leader is not None
+
+    def update(self, now: int, *, last_applied: int, is_entry_open: bool) -> None:
+        """Measures stall and lag. On a leader, it renews the report for the followers."""
+        raft = self._raft
+        own_us = self._measure_stall(now, last_applied)
+        raft.report_pace(stalled_ms=own_us // 1000)
+        reported_ms = raft.leader_stalled_ms
+        leader_us = own_us if reported_ms is None else 1000 * reported_ms
+        self.are_writes_stalled = leader_us > 0
+        if max(own_us, leader_us) >= LONG_STALL_US:
+            self.long_stall_at = now
+        if raft.leader is not None:
+            self._led_at = now
+        if now >= self._checked_at + _CHECK_PERIOD_US:
+            if is_entry_open and (reported_ms is None or raft.majority_applied <= last_applied + 1):
+                self._grant_grace(now)
+            self._measure_lag(now, last_applied + is_entry_open)
+            self._measure_delay(now)
+        is_stalled = self.are_writes_stalled or self._stalled_since is not None
+        self.check_at = now if is_stalled else self._checked_at + _CHECK_PERIOD_US
+
+    def note_confirmed_read(self) -> None:
+        """Takes the present delay of the reports for the usual one."""
+        self.are_reports_late, self._least_offset_us = False, None
+
+    def _measure_delay(self, now: int) -> None:
+        reported_ms, least_us = self._raft.reported_at_ms, self._least_offset_us
+        if reported_ms:
+            offset_us = now - 1000 * reported_ms
+            self._least_offset_us = least_us = (
+                offset_us if least_us is None else min(least_us, offset_us)
+            )
+            self.are_reports_late = offset_us - least_us > self._max_lag_us // 2
+
+    def _measure_stall(self, now: int, last_applied: int) -> int:
+        """Returns how long this node has been stalled; 0 if it is not.
+
+        The end is fixed when the first long job ends. So there is a gap for the waiting writes even
+        if long entries never cease.
+        """
+        jobs, since, end = self._jobs, self._stalled_since, self._stall_end
+        if since is not None and end is None and not (jobs.is_busy and jobs.began_at == since):
+            end = self._raft.commit_index if now - since >= LONG_STALL_US else 0
+        if end is not None and last_applied >= end and now >= self._taker.priority_until:
+            since = end = None
+        if since is None and jobs.is_busy and now - jobs.began_at >= MIN_STALL_US:
+            since = jobs.began_at
+        self._stalled_since, self._stall_end = since, end
+        return 0 if since is None else now - since
+
+    def _grant_grace(self, now: int) -> None:
+        """Allows for the open entry, which no majority is known to have finished."""
+        grace_us = GRACE_FACTOR * (now - self._jobs.began_at)
+        until = now + grace_us + self._max_lag_us
+        if grace_us >= self._grace_us or now >= self._grace_until:
+            self._grace_us, self._grace_until = grace_us, until
+
+    def _measure_lag(self, now: int, reached: int) -> None:
+        self._run_us += min(now - self._checked_at, _MAX_STEP_US)
+        self._checked_at = now
+        goals, goal = self._goals, self._raft.majority_applied
+        while goals and goals[0][0] <= reached:
+            goals.popleft()
+        if goal > (goals[-1][0] if goals else reached) and len(goals) < _MAX_GOALS:
+            goals.append((goal, self._run_us))
+        self.lag_us = self._run_us - goals[0][1] if goals else 0
+        limit_us = self._max_lag_us
+        has_entries = reached < self._raft.commit_index  # a grace does not excuse a slow line
+        if self.is_far_behind:
+            limit_us //= _RECOVERY_DIVISOR
+        elif now < self._grace_until and (self._stalled_since is not None or has_entries):
+            limit_us += self._grace_us
+        self.is_far_behind = self.lag_us > limit_us
