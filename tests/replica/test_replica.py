@@ -45,6 +45,7 @@ from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import NEVER, ReplicaLimits, SessionLimits, SnapshotSettings
+from quorate.replica.submissions import MAX_FIRST_ENTRIES
 from quorate.storage.snapshots import StoredSnapshot
 
 MessageT = TypeVar("MessageT")
@@ -404,6 +405,23 @@ def test_max_uncommitted_bytes():
     server.submit(write("b", seq=2), first_ticket=3)
     server.acknowledge()
     assert server.take_outcomes() == [Completed(3, result("B"))]
+
+
+def test_repeated_forwards_do_not_grow_the_log_of_a_leader_that_cannot_commit_yet():
+    """Followers repeated their requests for sessions faster than they received the earlier log.
+
+    Each new leader had more to send before its first commit, so no call was ever answered.
+    """
+    server = Server()
+    server.win_election()
+    before, request = server.raft.last_index, encode_batch((OpenSession(),))
+    for number in range(1, 100):
+        server.receive(3, Forward(number, server.term, request))
+    assert server.raft.last_index == before + MAX_FIRST_ENTRIES
+    server.acknowledge()
+    for number in range(100, 200):
+        server.receive(3, Forward(number, server.term, request))
+    assert server.raft.last_index == before + MAX_FIRST_ENTRIES + 100
 
 
 def test_lost_entries_free_uncommitted_bytes():

@@ -6,6 +6,8 @@ stops leading, every submission that still waits is reported as interrupted, so 
 gets the result of another entry.
 """
 
+from typing import Final
+
 from quorate.codec.batch import (
     BatchOperation,
     OpenSession,
@@ -29,6 +31,13 @@ from quorate.raft.ready import (
 )
 from quorate.replica.outcomes import Completed, Interrupted, NotProposed, Report
 from quorate.replica.settings import ReplicaLimits
+
+MAX_FIRST_ENTRIES: Final = 16
+"""How many entries a leader proposes before the first of its term is committed.
+
+Until its followers have the earlier log, it can answer nothing (Raft §5.4.2). So they do not learn
+that it is slow, and repeat their proposals. Each new leader would inherit more of these copies.
+"""
 
 
 class _Batch:
@@ -110,8 +119,14 @@ class Submissions:
         would encode and refuse them repeatedly.
         """
         if self._raft.is_leader:
-            return self._proposed_bytes < self._max_uncommitted_bytes
+            return self._may_propose
         return self._may_send and not self._is_held_up
+
+    @property
+    def _may_propose(self) -> bool:
+        return self._proposed_bytes < self._max_uncommitted_bytes and (
+            len(self._proposed) < MAX_FIRST_ENTRIES or self._raft.has_committed_in_term
+        )
 
     @property
     def _may_send(self) -> bool:
@@ -165,7 +180,7 @@ class Submissions:
             self._raft.answer_forward(proposal, None)
 
     def _propose(self, data: bytes, waiting: list[int] | ForwardedProposal, now: int) -> bool:
-        if self._proposed_bytes >= self._max_uncommitted_bytes:
+        if not self._may_propose:
             return False
         entry = self._raft.propose(data, now)
         if entry is None:
