@@ -36,7 +36,7 @@ def is_explained(order):
                 return False
             sums[key] = total
     return not any(
-        later.ended is not None and later.ended < earlier.begun
+        later.ended is not None and later.ended <= earlier.begun and later.begun < earlier.begun
         for position, earlier in enumerate(order)
         for later in order[position + 1 :]
     )
@@ -97,7 +97,7 @@ def test_old_values_after_the_end_of_a_write():
     history = [transaction(0, 1, {"a": None}, {"a": "1"}), transaction(2, 3, {"a": None})]
     with pytest.raises(NotSerializableError):
         check_transactions(history)
-    history[1] = transaction(1, 3, {"a": None})
+    history[1] = transaction(0, 3, {"a": None})
     assert check_transactions(history) == 2
 
 
@@ -124,3 +124,9 @@ def test_long_history():
         for n in range(20_000)
     ]
     assert check_transactions(history) == 20_000
+
+
+def test_read_at_the_instant_of_a_reply_sees_its_write():
+    write = transaction(0, 5, read={"k": None}, written={"k": "a"})
+    with pytest.raises(NotSerializableError):
+        check_transactions([write, transaction(5, 9, read={"k": None})])

@@ -3,8 +3,12 @@
 `make lab` runs them all. Here, those that repeat another one in a variant are left to `make soak`.
 """
 
-import pytest
+from itertools import pairwise
 
+import pytest
+from msgspec.structs import replace
+
+from quorate.testing.checker import Kind
 from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.judgement import Judgement
 from quorate.testing.lab.kv.generic import GenericTest
@@ -122,6 +126,8 @@ def check_against_sample(outcome):
     """Checks that the test is as fast as the sample, without more calls for each operation."""
     (result,) = outcome.results
     seconds, calls, operations = SAMPLE[outcome.name]
+    if "Linearizable" in outcome.name:
+        seconds += 4  # the sample is from before 2021, and lacks the 45 reads after restarts
     assert result.duration_us / 1_000_000 <= seconds + 2
     check_operations(outcome)
     if "Unreliable" not in outcome.name:
@@ -201,3 +207,26 @@ def test_later_editions_read_random_keys():
     early, late = run(scenario), run(scenario, edition=Edition.Y2021)
     assert late.failure is None
     assert late.duration_us > early.duration_us, "45 reads over the unreliable network"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("variant", ["clerk", "plain"])
+def test_planted_reads_that_miss_their_clients_append_are_found(variant):
+    """A call had the time of its client's last return, so the checker took both for concurrent."""
+    scenario = find("TestUnreliable3A", variant)
+    played = run_scenario(scenario, seed=1, clock=ClockKind.VIRTUAL, edition=Edition.Y2018)
+    history = [each for each in played.histories[0] if each.key == b"0"]
+    planted = [
+        [*history[:place], replace(read, result=read.result.removesuffix(append.argument))]
+        for place, (append, read) in enumerate(pairwise(history), 1)
+        if (append.kind, read.kind) == (Kind.APPEND, Kind.GET) and append.returned is not None
+    ]
+    assert len(planted) >= 5
+    assert {Judgement.on([each]).failure for each in planted} == {"history is not linearizable"}
+
+
+@pytest.mark.long
+def test_default_edition_reads_every_key_after_each_restart():
+    scenario = find("TestPersistPartitionUnreliableLinearizable3A", "clerk")
+    played = run_scenario(scenario, seed=1, clock=ClockKind.VIRTUAL, edition=Edition.Y2018)
+    assert [int(each.key) for each in played.histories[0] if each.client == "0"] == [*range(15)] * 3

@@ -150,7 +150,8 @@ class _Rules:
         instant = len(self._executed)
         times = [(each.begun, 0, number) for number, each in enumerate(self._executed)]
         times += [
-            (each.ended, 1, number)
+            # A request takes time, so an end precedes all that begin at the same time, but its own.
+            (each.ended, -1 if each.begun < each.ended else 1, number)
             for number, each in enumerate(self._executed)
             if each.ended is not None
         ]

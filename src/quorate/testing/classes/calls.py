@@ -109,15 +109,15 @@ class CallLog:
             if is_answered:
                 assert isinstance(call.query, PlacedQuery)
                 length = next(at for reply, at in call.query.lengths if reply is call.result)
-                History.answered(operation, self.value[:length], now)
+                self.history.answered(operation, self.value[:length], now)
         elif is_answered:
             reply, length = self._executions.get(operation, (None, 0))
             # A wrong reply is recorded as a wrong length, which the history's check reports.
-            History.acknowledged(operation, length if reply == call.result else 0, now)
+            self.history.acknowledged(operation, length if reply == call.result else 0, now)
         elif call.ending is CallEnding.NOT_EXECUTED:
-            History.not_executed(operation, now)
+            self.history.not_executed(operation, now)
         else:
-            History.unknown(operation, now)
+            self.history.unknown(operation, now)
 
     def oldest_open(self) -> RecordedOperation | None:
         """Returns the call that has been waiting longest."""

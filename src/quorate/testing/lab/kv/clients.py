@@ -25,6 +25,16 @@ class ClientHistory:
         self.operations: list[Operation] = []
         self.finished = 0
         self.uncertain_keys: set[str] = set()
+        self._last_time = -1
+
+    def stamp(self, now: int) -> int:
+        """Returns the time to record for a call or return that happens now; no two are equal.
+
+        The clock stands still between a return and the client's next call, and the checker takes
+        operations that share an instant for concurrent.
+        """
+        self._last_time = max(now, self._last_time + 1)
+        return self._last_time
 
     def record(
         self,
@@ -47,7 +57,7 @@ class ClientHistory:
                 argument=None if argument is None else argument.encode(),
                 result=None if result is None else result.encode(),
                 called=called,
-                returned=now,
+                returned=self.stamp(now),
             )
         )
 
@@ -96,18 +106,18 @@ class RecordedClerk:
         self._number = number
 
     async def get(self, key: str) -> str:
-        called = self._tasks.now
+        called = self._history.stamp(self._tasks.now)
         value = await self._clerk.get(key)
         self._record(Kind.GET, key, None, value, called)
         return value
 
     async def put(self, key: str, value: str) -> None:
-        called = self._tasks.now
+        called = self._history.stamp(self._tasks.now)
         await self._clerk.put(key, value)
         self._record(Kind.PUT, key, value, None, called)
 
     async def append(self, key: str, value: str) -> None:
-        called = self._tasks.now
+        called = self._history.stamp(self._tasks.now)
         await self._clerk.append(key, value)
         self._record(Kind.APPEND, key, value, None, called)
 
@@ -149,7 +159,7 @@ class RecordedPlainClient:
         self._number = number
 
     async def get(self, key: str) -> str:
-        called = self._tasks.now
+        called = self._history.stamp(self._tasks.now)
         reply = await self._call(b"GET", key.encode())
         while not isinstance(reply, bytes):
             assert isinstance(reply, ErrorReply)
@@ -169,7 +179,7 @@ class RecordedPlainClient:
 
     async def _write(self, kind: Kind, command: bytes, key: str, value: str) -> None:
         while True:
-            called = self._tasks.now
+            called = self._history.stamp(self._tasks.now)
             reply = await self._call(command, key.encode(), value.encode())
             if not isinstance(reply, ErrorReply):
                 self._history.record(

@@ -104,8 +104,6 @@ class GenericTest(msgspec.Struct, frozen=True, kw_only=True):
             cluster.connect_all()
         for number, worker in enumerate(workers):
             elements = await worker
-            if self.random_keys and world.edition < Edition.Y2021:
-                continue
             value = await final_client.get(str(number))
             if not self.random_keys and test.is_certain(str(number)):
                 check_appends(number, value, elements)

@@ -53,7 +53,7 @@ class CollectionHistory:
         for call in (*self._calls("pop"), *self._calls("read")):
             self._require(len({*call.members}) == len(call.members), "a member is repeated", call)
             for member in call.members:
-                is_added = member in adds and adds[member].begun <= call.ended
+                is_added = member in adds and adds[member].begun < call.ended
                 self._require(is_added, f"{member} was never added", call)
                 if call.action == "pop":
                     is_first = pops.setdefault(member, call) is call
@@ -65,8 +65,8 @@ class CollectionHistory:
             if read.ended == _NEVER:
                 continue
             for member in read.members:
-                self._require(read.begun <= gone_at.get(member, _NEVER), f"{member} is back", read)
-            added = {member for member, call in adds.items() if call.ended < read.begun}
+                self._require(read.begun < gone_at.get(member, _NEVER), f"{member} is back", read)
+            added = {member for member, call in adds.items() if call.ended <= read.begun}
             missing = added.difference(read.members)
             self._check_missing(read, missing)
             for member in missing:
@@ -74,7 +74,7 @@ class CollectionHistory:
 
     def _check_missing(self, read: CollectionCall, missing: set[int]) -> None:
         removals = [*self._calls("pop"), *self._calls("expire")]
-        removals = [call for call in removals if call.begun <= read.ended]
+        removals = [call for call in removals if call.begun < read.ended]
         lost = missing.difference(*(call.members for call in removals))
         unanswered = sum(call.count for call in removals if call.ended == _NEVER)
         self._require(len(lost) <= unanswered, f"members are lost among {sorted(lost)}", read)
@@ -84,7 +84,7 @@ class CollectionHistory:
         for member in call.members:
             add = adds[member]
             follows = before is None or adds[before] is not add or member == before + 1
-            self._require(follows and add.ended >= latest, f"{member} was overtaken", call)
+            self._require(follows and add.ended > latest, f"{member} was overtaken", call)
             latest, before = max(latest, add.begun), member
 
     def _require(self, holds: object, problem: str, call: CollectionCall) -> None:

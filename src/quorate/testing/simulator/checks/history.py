@@ -4,7 +4,7 @@ All writes append an element that is unique in the whole run: `writer:n;` is the
 So the final value of a key shows which appends took effect, how often and in which order: each
 append has a position in the value, and each read saw the value up to a position. A history is
 linearizable if and only if these positions never contradict the times at which the calls began and
-ended.
+ended. Many events share one virtual microsecond, so the order of the records decides.
 """
 
 from collections.abc import Sequence
@@ -37,18 +37,22 @@ class RecordedAppend(msgspec.Struct, eq=False):
         number: its number among the writer's appends.
         key: the key that it appends to.
         begun: when the client sent it.
+        position: how many operations began before it.
         ended: when the client got an outcome.
         outcome: `pending`, `acknowledged`, `unknown` or `not executed`.
         length: the length of the value after it, by the reply.
+        precedes: the first `position` that began after it had ended.
     """
 
     writer: Writer
     number: int
     key: bytes
     begun: int
+    position: int
     ended: int | None = None
     outcome: str = "pending"
     length: int | None = None
+    precedes: int | None = None
 
     @property
     def element(self) -> bytes:
@@ -56,13 +60,15 @@ class RecordedAppend(msgspec.Struct, eq=False):
 
 
 class RecordedRead(msgspec.Struct, eq=False):
-    """One read; `value` is None until it is answered. Times are virtual microseconds."""
+    """One read; `value` is None until it is answered. See `RecordedAppend` for the rest."""
 
     writer: Writer
     key: bytes
     begun: int
+    position: int
     ended: int | None = None
     value: bytes | None = None
+    precedes: int | None = None
 
 
 class History:
@@ -76,32 +82,35 @@ class History:
         """Records an append, of an element that this method chooses."""
         number = self._numbers.get(writer.name, 0) + 1
         self._numbers[writer.name] = number
-        append = RecordedAppend(writer, number, key, now)
+        append = RecordedAppend(writer, number, key, now, len(self._operations))
         self._operations.append(append)
         return append
 
     def begin_read(self, writer: Writer, key: bytes, now: int) -> RecordedRead:
-        read = RecordedRead(writer, key, now)
+        read = RecordedRead(writer, key, now, len(self._operations))
         self._operations.append(read)
         return read
 
-    @staticmethod
-    def acknowledged(append: RecordedAppend, length: int, now: int) -> None:
-        append.outcome, append.ended, append.length = "acknowledged", now, length
+    def acknowledged(self, append: RecordedAppend, length: int, now: int) -> None:
+        append.outcome, append.length = "acknowledged", length
+        self._end(append, now)
 
-    @staticmethod
-    def unknown(append: RecordedAppend, now: int) -> None:
+    def unknown(self, append: RecordedAppend, now: int) -> None:
         """Records that the append took effect, or will, or never will."""
-        append.outcome, append.ended = "unknown", now
+        append.outcome = "unknown"
+        self._end(append, now)
 
-    @staticmethod
-    def not_executed(append: RecordedAppend, now: int) -> None:
+    def not_executed(self, append: RecordedAppend, now: int) -> None:
         """Records that the append never takes effect."""
-        append.outcome, append.ended = "not executed", now
+        append.outcome = "not executed"
+        self._end(append, now)
 
-    @staticmethod
-    def answered(read: RecordedRead, value: bytes, now: int) -> None:
-        read.value, read.ended = value, now
+    def answered(self, read: RecordedRead, value: bytes, now: int) -> None:
+        read.value = value
+        self._end(read, now)
+
+    def _end(self, operation: RecordedAppend | RecordedRead, now: int) -> None:
+        operation.ended, operation.precedes = now, len(self._operations)
 
     def count(self, outcome: str) -> int:
         """Returns how many appends have an outcome."""
@@ -230,25 +239,24 @@ def _check_times(
     key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
 ) -> None:
     """Checks that an operation that ended before another began has an earlier place."""
-    begun = sorted(places, key=lambda position: operations[position].begun)
     ended = sorted(
         (end, position)
         for position in places
-        if (end := operations[position].ended) is not None and _is_certain(operations[position])
+        if (end := operations[position].precedes) is not None and _is_certain(operations[position])
     )
     latest: int | None = None
     next_end = 0
-    for position in begun:
+    for position, place in places.items():
         operation = operations[position]
-        while next_end < len(ended) and ended[next_end][0] < operation.begun:
+        while next_end < len(ended) and ended[next_end][0] <= operation.position:
             candidate = ended[next_end][1]
             if latest is None or places[candidate].until > places[latest].until:
                 latest = candidate
             next_end += 1
-        if latest is not None and places[position].after < places[latest].until:
+        if latest is not None and place.after < places[latest].until:
             raise HistoryError(
                 f"{_describe(operation)} of {key!r} began at {operation.begun} us and is at "
-                f"{places[position].after}, but {_describe(operations[latest])} had ended at "
+                f"{place.after}, but {_describe(operations[latest])} had ended at "
                 f"{operations[latest].ended} us at {places[latest].until}",
                 operations[latest],
                 operation,
@@ -293,11 +301,12 @@ def _check_settled(
         match operation:
             case RecordedAppend(outcome="unknown", writer=writer) if writer.settles:
                 unknown.setdefault(writer, []).append(position)
-            case RecordedRead(writer=writer, begun=begun):
+            case RecordedRead(writer=writer):
                 for earlier in unknown.get(writer, []):
                     append = operations[earlier]
-                    assert append.ended is not None
-                    if append.ended < begun and places[earlier].until > place.until:
+                    assert append.precedes is not None
+                    is_later = append.precedes <= operation.position
+                    if is_later and places[earlier].until > place.until:
                         raise HistoryError(
                             f"{_describe(append)} had an unknown outcome, a later read of {key!r} "
                             "by the same writer did not show it, and yet it took effect",

@@ -92,7 +92,7 @@ class JobHistory:
             push = self.pushes[first]
             for second, pop in pops.items():
                 is_overtaken = (
-                    push.ended < self.pushes[second].begun and pop.ended < first_pop.begun
+                    push.ended <= self.pushes[second].begun and pop.ended <= first_pop.begun
                 )
                 if is_overtaken and not any(
                     each.begun <= pop.ended and push.begun <= each.ended for each in abandoned

@@ -79,15 +79,15 @@ class LockHistory:
             journal: the numbers of the writes that have committed, in their order.
         """
         for first, second in permutations(self._granted, 2):
-            if first.granted < second.begun and first.token >= second.token:
+            if first.granted <= second.begun and first.token >= second.token:
                 raise HistoryError(f"{self.name}: the token does not grow from {first} to {second}")
-            if first.queued < second.begun and first.token >= second.token:
+            if first.queued <= second.begun and first.token >= second.token:
                 raise HistoryError(f"{self.name}: {first} was overtaken by {second}")
         times = Counter(journal)
         for number, (write, claim) in self._writes.items():
             if not int(write.ended < NEVER) <= times[number] <= int(not write.is_refused):
                 raise HistoryError(f"{self.name}: {write} has committed {times[number]} times")
-            if times[number] and self._lost_at(claim) < write.begun:
+            if times[number] and self._lost_at(claim) <= write.begun:
                 raise HistoryError(f"{self.name}: {write} has committed with a lost lock: {claim}")
         self._check_overlap([self._writes[number][1] for number in journal])
 

@@ -53,7 +53,7 @@ class MessageHistory:
         message = self._messages[number]
         if subscription.confirmed == NEVER or not self._matches(number, subscription.topic):
             raise HistoryError(f"{subscription} has not subscribed to message {number}")
-        if message.ended < subscription.begun or number in subscription.messages:
+        if message.ended <= subscription.begun or number in subscription.messages:
             raise HistoryError(f"message {number} was delivered again, to {subscription}")
         subscription.messages.append(number)
         message.ended = min(message.ended, now)
@@ -63,7 +63,7 @@ class MessageHistory:
         return [
             number
             for number, message in self._messages.items()
-            if subscription.confirmed < message.begun
+            if subscription.confirmed <= message.begun
             and message.ended < until
             and self._matches(number, subscription.topic)
             and number not in subscription.messages

@@ -30,7 +30,7 @@ def find_overtaken(
     """Returns a write that had ended before one ahead of it began, and that one; None if none."""
     latest = None
     for write in writes:
-        if latest is not None and write.ended < latest.begun:
+        if latest is not None and write.ended <= latest.begun:
             return write, latest
         if latest is None or write.begun > latest.begun:
             latest = write

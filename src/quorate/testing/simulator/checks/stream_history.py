@@ -117,7 +117,7 @@ class StreamHistory:
     def _check_range(self, read: _StreamRead) -> None:
         last = max(read.entries, default=None)
         for number, entry_id in self.ids.items():
-            is_due = self.additions[number].ended < read.begun if last is None else entry_id < last
+            is_due = self.additions[number].ended <= read.begun if last is None else entry_id < last
             is_wanted = read.after < entry_id and read.kept_from <= entry_id
             if is_due and is_wanted and entry_id not in read.entries:
                 raise HistoryError(f"the read that ended at {read.ended} us has missed {entry_id}")

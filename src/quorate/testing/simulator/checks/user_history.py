@@ -8,6 +8,7 @@ allowed throughout.
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
+from quorate.testing.simulator.checks.numbered_write import NEVER
 from quorate.testing.simulator.errors import HistoryError
 
 GUARDED_KEYS = ("left", "right")
@@ -90,7 +91,7 @@ class UserHistory:
 
     def _since(self, visit: UserConnection, time: int) -> list[UserVersion]:
         """Returns the versions that may have been in force at some time from this one on."""
-        return [each for each in self._versions[visit.name] if (each.replaced_at or time) >= time]
+        return [each for each in self._versions[visit.name] if (each.replaced_at or NEVER) > time]
 
     def check_reply(
         self, visit: UserConnection, needed: Rights, code: str, *, begun: int, now: int
@@ -123,7 +124,7 @@ class UserHistory:
         if visit.served_at is None:
             return any(each.accepts(visit.password) for each in self._since(visit, visit.begun))
         return not any(
-            visit.served_at < each.sent_at and each.acknowledged_at < begun
+            visit.served_at <= each.sent_at and each.acknowledged_at <= begun
             for each in self._versions[visit.name]
             if each.rights is None and each.acknowledged_at is not None
         )
