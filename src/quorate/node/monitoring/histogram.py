@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from quorate.moving import Mover
+
 BOUNDS_US: Final = tuple([1 << bits for bits in range(6, 23)])
 """The bounds of `cumulative`: from 64 microseconds to 4.2 seconds, which is more than the timeout
 of a command."""
@@ -46,6 +48,13 @@ class Histogram:
         self.buckets = [a + b for a, b in zip(self.buckets, other.buckets, strict=True)]
         self.count += other.count
         self.sum_us += other.sum_us
+
+    def moved(self, mover: Mover) -> "Histogram":
+        """Returns a copy; see `quorate.moving`."""
+        mover.keep(self)
+        copy = Histogram()
+        copy.include(self)
+        return copy
 
     def cumulative(self) -> list[tuple[int, int]]:
         """Returns each of `BOUNDS_US` with the number of durations that do not exceed it."""

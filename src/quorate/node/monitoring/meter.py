@@ -5,7 +5,10 @@ connections only collect their answered slots, and the driver passes in the slot
 with one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
+from collections.abc import Iterator
+
 from quorate.kv.data.key_counts import KeyCounts
+from quorate.moving import Mover
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.monitoring.histogram import Histogram
@@ -63,6 +66,15 @@ class Meter:
     def date_us(self, now: int) -> int:
         """Returns the Unix time in microseconds."""
         return now + self._date_offset_us
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`. These few objects were made at all times, so they lie far apart."""
+        self.disk.durations = self.disk.durations.moved(mover)
+        for name in [*self.durations]:
+            if name in self.durations:
+                self.durations[name] = self.durations[name].moved(mover)
+                yield
+        yield from self.slow_log.move(mover)
 
     # ------------------------------------------------------------------ commands
 

@@ -1,9 +1,11 @@
 """`SLOWLOG`: the last commands of this node that took long."""
 
 from collections import deque
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from quorate.moving import Mover
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.connections.connection import Connection, KeptArguments
 from quorate.protocol.replies import Reply
@@ -20,14 +22,27 @@ class _SlowCommand:
         date_us: int,
         duration_us: int,
         arguments: KeptArguments,
-        client: Connection,
+        address: str,
+        name: bytes,
     ) -> None:
         self._number = number
         self._date_us = date_us
         self._duration_us = duration_us
         self._arguments = arguments
-        self._address = client.addresses[0]
-        self._name = client.state.name
+        self._address = address
+        self._name = name
+
+    def moved(self, mover: Mover) -> "_SlowCommand":
+        mover.keep(self)
+        words = [*map(mover.string, self._arguments)]
+        return _SlowCommand(
+            mover.integer(self._number),
+            mover.integer(self._date_us),
+            mover.integer(self._duration_us),
+            words if isinstance(self._arguments, list) else tuple(words),
+            self._address,
+            self._name,
+        )
 
     def reply(self) -> Reply:
         kept = self._arguments
@@ -62,7 +77,10 @@ class SlowLog:
     def add(
         self, arguments: KeptArguments, client: Connection, *, duration_us: int, date_us: int
     ) -> None:
-        self._entries.appendleft(_SlowCommand(self._added, date_us, duration_us, arguments, client))
+        address, name = client.addresses[0], client.state.name
+        self._entries.appendleft(
+            _SlowCommand(self._added, date_us, duration_us, arguments, address, name)
+        )
         self._added += 1
 
     def __len__(self) -> int:
@@ -71,6 +89,13 @@ class SlowLog:
     def newest(self, count: int | None) -> list[Reply]:
         """Returns this many entries as `SLOWLOG GET` shows them; all for None."""
         return [entry.reply() for entry in islice(self._entries, count)]
+
+    def move(self, mover: Mover) -> Iterator[None]:
+        """See `quorate.moving`."""
+        for position in range(len(self._entries)):
+            if position < len(self._entries):
+                self._entries[position] = self._entries[position].moved(mover)
+                yield
 
     def clear(self) -> None:
         self._entries.clear()
