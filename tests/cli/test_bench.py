@@ -105,7 +105,9 @@ def test_lost_connections_fail_the_run(cluster, client):
     with measuring(f"--servers={server}", "--spread", "--only", "writes") as (process, output):
 
         def has_ended():
-            client.client_kill_filter(_type="normal", skipme=True)
+            for each in client.client_list():
+                if each["cmd"] == "set":  # the connection that removes the keys has to survive
+                    client.client_kill_filter(_id=each["id"])
             return process.poll() is not None
 
         wait_for_writes(cluster)

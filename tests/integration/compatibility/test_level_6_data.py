@@ -4,6 +4,7 @@ import json
 
 import pytest
 from tests.integration.compatibility.record_level_6 import ANSWERS, DATA, READS
+from tests.integration.compatibility.released import NEXT_RELEASE
 from tests.integration.compatibility.sample_nodes import ACCESS, check_users, send, start, unpack
 from tests.support.eventually import eventually
 
@@ -55,6 +56,7 @@ def test_the_release_opens_the_directory_again(node, answers, release_of_level_6
 
 @pytest.mark.long
 def test_all_data_is_kept_at_the_next_level(node, answers):
+    node.program = NEXT_RELEASE
     start(node, answers)
     assert send(node, "QUORATE.LEVEL RAISE", "BGSAVE")[0] == "OK"
     eventually(lambda: node.status().level == LEVELS.highest, "the level is raised")

@@ -4,6 +4,7 @@ import json
 
 import pytest
 from tests.integration.compatibility.record_level_7 import ANSWERS, DATA
+from tests.integration.compatibility.released import NEXT_RELEASE
 from tests.integration.compatibility.sample_nodes import (
     ACCESS,
     PASSWORD,
@@ -12,11 +13,13 @@ from tests.integration.compatibility.sample_nodes import (
     start,
     unpack,
 )
+from tests.support.eventually import eventually
 
 from quorate import Clerk, LockTimeoutError
 from quorate.cli.backups.sources import open_source, replay_source
 from quorate.restore.points_in_time import PointInTime
 from quorate.restore.verification import verify_archive
+from quorate.wire.announcement import LEVELS
 
 
 @pytest.fixture
@@ -97,3 +100,19 @@ def test_archive_is_whole_and_has_the_digests_of_its_node(stored, answers):
         findings = verify_archive(reader)
     assert reader.archive.snapshots()
     assert (len(findings.spans), findings.gaps, reader.damage) == (1, [], [])
+
+
+@pytest.mark.long
+@pytest.mark.processes
+def test_all_data_is_kept_at_the_next_level(node, answers):
+    unpack(DATA, node.directory)
+    node.program = NEXT_RELEASE
+    start(node, answers)
+    assert send(node, "QUORATE.LEVEL RAISE") == ["OK"]
+    eventually(lambda: node.status().level == LEVELS.highest, "the level is raised")
+    send(node, "BGSAVE")
+    eventually(lambda: node.status().snapshot_index > answers["last_index"], "it has a snapshot")
+    node.kill()
+    assert start(node, answers).level == LEVELS.highest
+    check_contents(node, answers)
+    check_locks_and_feeds_continue(node, answers)

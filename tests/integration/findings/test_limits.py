@@ -34,7 +34,7 @@ def test_limits_that_are_near_or_reached(tmp_path):
             observer.sees("near-maxmemory")
             client.call("SET", "other", bytes(1_000_000))
             client.call("SET", "third", bytes(1_000_000))
-            client.call("EVAL", "return string.rep('x', 2^30)", 0)
+            client.call("EVAL", "return string.rep(('x'):rep(256), 2^30)", 0)
             with crowd:
                 for _ in range(20):
                     crowd.enter_context(cluster.connect(1)).call("PING")

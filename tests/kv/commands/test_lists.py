@@ -12,7 +12,6 @@ from tests.kv.server import Server
 from quorate.kv.commands.lists.basic import LISTS
 from quorate.kv.commands.sort import SORTING
 from quorate.protocol.replies import NULL_ARRAY, OK
-from quorate.wire.announcement import LEVELS
 
 others = call("SET", keys, "5") | call("EXPIREAT", keys, "4000000000")
 
@@ -60,7 +59,7 @@ def test_definitions_equal_those_of_redis(redis):
     Comparison(redis, 2)
     for name, command in (LISTS.commands | SORTING.commands).items():
         [description] = redis.execute("COMMAND", "INFO", name)
-        if description is None and command.level == LEVELS.highest:
+        if description is None and command.level >= 7:
             continue  # Quorate's own, or one of a later Redis
         _, arity, flags, *positions, categories = description[:7]
         assert (command.syntax.arity, [*command.syntax.keys]) == (arity, positions), name

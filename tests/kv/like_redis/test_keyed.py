@@ -10,7 +10,6 @@ from tests.kv.redis_server import needs_redis
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.table.access import READ, WRITE
-from quorate.wire.announcement import LEVELS
 
 pytestmark = needs_redis(7, 4)
 
@@ -56,7 +55,7 @@ def test_shapes_of_random_members_and_order_of_small_scans(redis, protocol):
 def test_flags_and_rights(redis, name):
     command = COMMANDS[name]
     [description] = redis.execute("COMMAND", "INFO", name)
-    if description is None and command.level == LEVELS.highest:
+    if description is None and command.level >= 7:
         return  # Quorate's own, or one of a later Redis
     _, arity, flags, first, last, step, categories, *_ = description
     assert (command.syntax.arity, command.syntax.keys) == (arity, (first, last, step))

@@ -19,7 +19,7 @@ while ARGV[at] do
   at = at + ARGV[at] + 1
 end
 redis.call('SADD', 'last', 1)
-redis.pcall('SRANDMEMBER', 'last', -100000000)
+redis.pcall('SRANDMEMBER', 'last', -10000000000)
 """
 
 one_of = st.sampled_from

@@ -11,6 +11,7 @@ from quorate.node.findings.embedded import ACTIONS
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.disk_meter import WINDOW_US, DiskMeter
 from quorate.protocol.status import ArchiveStatus, DiskStatus
+from quorate.wire.announcement import LEVELS
 
 MIB = 2**20
 
@@ -69,7 +70,7 @@ def test_a_large_entry_on_a_slow_line_stalls_nothing():
 
 
 @pytest.mark.parametrize(
-    ("offered", "found"), [(7, ["level-not-raised"]), (6, []), (None, [])], ids=str
+    ("offered", "found"), [(LEVELS.highest, ["level-not-raised"]), (6, []), (None, [])], ids=str
 )
 def test_the_level_is_no_finding_during_an_upgrade(offered, found):
     status = replace(leader_status(3), level=6)

@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND, Cluster
 from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
 from quorate.storage.disaster import make_new_cluster
-from quorate.wire.announcement import LEVELS, Levels
+from quorate.wire.announcement import LEVELS_WITHOUT_DRAFT, Levels
 
 MIB = 2**20
 SMALL, LARGE = 160 * MIB, 1024 * MIB
@@ -78,17 +78,17 @@ def test_nodes_that_come_back_with_less_memory_change_nothing():
 def test_an_upgraded_cluster_gets_no_limit():
     cluster = Cluster(memories=ALL_LARGE, levels=Levels(1, 6))
     assert ask(cluster, "SET", "k", "v") == b"OK"
-    restart_all(cluster, levels=LEVELS)
+    restart_all(cluster, levels=LEVELS_WITHOUT_DRAFT)
     cluster.run_until_led().node.level.raise_to_latest(cluster.now, leader_address=None)
     assert limits(cluster) == {0}
-    assert cluster.leader.node.state.level == LEVELS.highest
+    assert cluster.leader.node.state.level == LEVELS_WITHOUT_DRAFT.highest
 
 
 def test_a_small_node_refuses_large_values_only_once_the_level_is_raised():
     cluster = Cluster(1, levels=Levels(1, 6))
     assert ask(cluster, "SET", "k", "v") == b"OK"
     limits = MemoryPlan(96 * MIB).fit(cluster.node_settings).limits
-    restart_all(cluster, levels=LEVELS, limits=limits)
+    restart_all(cluster, levels=LEVELS_WITHOUT_DRAFT, limits=limits)
     value = bytes(2 * MIB)
     client = cluster.run_until_led().connect()
     assert ask(cluster, "SET", "k", value) == b"OK"

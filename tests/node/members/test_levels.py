@@ -7,9 +7,9 @@ from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import SnapshotSettings
-from quorate.wire.announcement import LEVELS, Levels
+from quorate.wire.announcement import LEVELS_WITHOUT_DRAFT, Levels
 
-LATEST = LEVELS.highest
+LATEST = LEVELS_WITHOUT_DRAFT.highest
 PREVIOUS = LATEST - 1
 DRAFT = Levels(1, LATEST, draft=1)
 
@@ -68,7 +68,7 @@ def test_new_cluster_has_latest_level():
 def test_new_cluster_does_not_wait_for_a_member():
     cluster = Cluster(levels=LEVEL_1)
     cluster.crash(cluster[3])
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for node in (1, 2):
         cluster.reboot(cluster[node])
     cluster.run_until_led()
@@ -78,7 +78,7 @@ def test_new_cluster_does_not_wait_for_a_member():
 
 def test_new_cluster_keeps_out_no_member_that_is_connected():
     cluster = Cluster(levels=LEVEL_1)
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for node in (1, 2):
         cluster.reboot(cluster[node])
     leader = cluster.run_until_led()
@@ -95,7 +95,7 @@ def unused():
     cluster = Cluster(levels=LEVEL_1)
     cluster.run_until_led()
     cluster.run(SECOND)
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     return cluster
 
 
@@ -196,7 +196,7 @@ def test_commands_wait_on_a_follower_that_has_only_the_first_entry():
 
 
 def test_operator_raises_the_level(cluster):
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for server in list(cluster.up):
         restart(cluster, server)
     assert levels(cluster) == {1}
@@ -230,7 +230,7 @@ def test_nothing_to_raise():
 
 
 def test_write_is_repeated_after_the_level_was_raised(cluster):
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for server in list(cluster.up):
         restart(cluster, server)
     client = cluster.leader.connect()
@@ -244,7 +244,7 @@ def test_write_is_repeated_after_the_level_was_raised(cluster):
 
 
 def test_member_that_is_behind(cluster):
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for node in (1, 2):
         restart(cluster, cluster[node])
     cluster.isolate(3)
@@ -265,7 +265,7 @@ def test_member_that_is_behind(cluster):
 
 def test_wrong_clocks(cluster):
     """Nodes compare their clocks when they connect, so a restart is needed after the correction."""
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     cluster.set_clock_errors({1: 10_000, 2: -10_000})
     for server in list(cluster.up):
         restart(cluster, server)
@@ -315,13 +315,15 @@ def test_existing_cluster_is_not_raised_to_a_draft(cluster):
 
 
 def test_member_with_a_draft_holds_the_released_level_back(cluster):
-    restart_with(cluster, LEVELS, DRAFT, LEVELS)
+    restart_with(cluster, LEVELS_WITHOUT_DRAFT, DRAFT, LEVELS_WITHOUT_DRAFT)
     assert f"member 2 does not know level {LATEST}" in str(raise_level(cluster))
     assert levels(cluster) == {1}
 
 
 def test_member_with_a_draft_of_the_next_level_holds_nothing_back(cluster):
-    restart_with(cluster, LEVELS, Levels(1, LATEST + 1, draft=1), LEVELS)
+    restart_with(
+        cluster, LEVELS_WITHOUT_DRAFT, Levels(1, LATEST + 1, draft=1), LEVELS_WITHOUT_DRAFT
+    )
     assert raise_level(cluster) == b"OK"
     assert levels(cluster) == {LATEST}
 
@@ -337,11 +339,11 @@ def test_new_cluster_gets_a_draft():
 @pytest.mark.parametrize("third", [Levels(1, PREVIOUS), DRAFT])
 def test_new_cluster_takes_only_rules_that_all_members_know(third):
     cluster = Cluster(levels=third)
-    use_levels(cluster, LEVELS)
+    use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for node in (1, 2):
         cluster.reboot(cluster[node])
     cluster.run_until_led()
     cluster.run(SECOND)
     assert levels(cluster) == {PREVIOUS}
-    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    restart_with(cluster, LEVELS_WITHOUT_DRAFT, LEVELS_WITHOUT_DRAFT, LEVELS_WITHOUT_DRAFT)
     assert levels(cluster) == {LATEST}

@@ -16,7 +16,7 @@ from quorate.node.limits import NodeLimits
 from quorate.node.refusals import RECENT_US, limit_of
 
 LONG_KEY = "k" * (NodeLimits().max_key_bytes + 1)
-ENDLESS = "return string.rep('x', 2^40)"
+ENDLESS = "return string.rep(('x'):rep(256), 2^30)"
 """Too much work at every level, and refused before it is done."""
 OOM = f"-{out_of_memory()}\r\n".encode()
 
