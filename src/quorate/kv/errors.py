@@ -38,6 +38,13 @@ class TooManyMessagesError(NoRoomError):
         )
 
 
+class TooManyChangesError(NoRoomError):
+    """A script or transaction needs more memory, with its undo, than a node has planned for it."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(f"changes exceed maximum allowed size ({limit} bytes)", code="ERR")
+
+
 def out_of_memory() -> RefusedError:
     """Returns the error for a write that may add data beyond `maxmemory`."""
     return RefusedError(_OUT_OF_MEMORY, code="OOM")

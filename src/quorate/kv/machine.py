@@ -77,6 +77,7 @@ class KeyValueMachine:
         if level >= Since.LOGGED_COMMANDS:
             if level != self._context.level:
                 self._context.level = level
+                self._keyspace.set_level(level)
                 if self._keyspace.max_value_bytes == DEFAULT_MAX_VALUE_BYTES:
                     self._keyspace.max_value_bytes = LARGEST_VALUE_BYTES
             self._context.index = self._keyspace.clock.index = index

@@ -46,6 +46,7 @@ from quorate.kv.formats.subscriptions import (
 from quorate.kv.old_levels import caps
 from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.table.access import categories_of
+from quorate.kv.table.admission import POPS, Admission, has_found
 from quorate.kv.table.context import Context
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
@@ -104,12 +105,21 @@ class WriteExecutor:
         return self._evictor.run_write(partial(self._execute_and_count, write, size), size)
 
     def _execute_and_count(self, write: AnyWrite, size: int) -> bytes:
-        context = self._context
-        context.steps = 0
+        context, keyspace = self._context, self._keyspace
+        context.steps = keyspace.feeds.grown_bytes = 0
+        admission = None
+        if keyspace.has_reserve and (
+            keyspace.is_full or not (keyspace.tolerated_bytes or keyspace.has_room_for(2 * size))
+        ):
+            is_transaction = isinstance(write, (LoggedTransaction, LongTransaction))
+            context.admission = admission = Admission(keyspace, is_transaction=is_transaction)
         try:
             reply = self._dispatch(write, size)
         except RefusedError as error:
             reply = encode_reply(ErrorReply(error.code, error.text))
+        if admission is not None:
+            admission.settle()
+            context.admission = None
         if context.level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
         self.count_steps(context.steps)
@@ -170,7 +180,7 @@ class WriteExecutor:
         elif self._user_table.must_check_channels(user, level):
             context.check_permission = check = self._user_table.find(user).check_channels
             check(command, arguments, level)
-        if command.may_add_data and keyspace.is_full:
+        if level < Since.RESERVE and command.may_add_data and keyspace.is_full:
             raise out_of_memory()
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
         if level >= Since.REPLY_LIMIT:
@@ -181,7 +191,11 @@ class WriteExecutor:
         while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
             del arguments[-_ARGUMENTS_FREED_AT_ONCE:]
             pause_point()
-        return encode_reply(reply, cuts_arrays=level >= Since.REPLY_PARTS)
+        encoded = encode_reply(reply, cuts_arrays=level >= Since.REPLY_PARTS)
+        if command.name in POPS and level >= Since.RESERVE and has_found(reply):
+            limit = keyspace.max_memory
+            keyspace.reserve.note_pop(len(encoded), max_memory=limit, now_ms=context.time_ms)
+        return encoded
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
         """Whether a short write can reach no limit and reports no event; if so, counts it."""
@@ -238,7 +252,7 @@ class WriteExecutor:
             sender = self._user_table.find(user)
             transactions.check(watched, calls, sender, level)
             self._context.check_permission = sender.check
-        if keyspace.is_full and traits.may_add_data:
+        if level < Since.RESERVE and keyspace.is_full and traits.may_add_data:
             raise out_of_memory()
         if level >= Since.WORK_CEILING:
             self._context.steps = _WATCHED_STEPS * len(watched) + size // COPIED_PER_STEP
@@ -268,6 +282,12 @@ class WriteExecutor:
             ]
         except RefusedError as error:
             reply = transactions.aborted(error)
+        else:
+            admission = self._context.admission
+            if admission is not None and not admission.admits_result():
+                refusal = out_of_memory()
+                plain = ErrorReply(refusal.code, refusal.text)
+                reply = plain if admission.was_full else transactions.aborted(refusal)
         if type(reply) is ErrorReply:
             keyspace.undo()
             if has_scripts:

@@ -102,3 +102,5 @@ class Since:
     """A script's memory, which grows with `maxmemory`, also limits the replies that it gets."""
     STRING_COLLISIONS: Final = 8
     """Strings that collide in Lua have their true price, and are collected early."""
+    RESERVE: Final = 8
+    """A full cluster judges writes by what they do, and lends memory to those of workers."""

@@ -6,7 +6,8 @@ from tests.kv.server import Server
 from quorate.kv.data.events.records import KeyChanged
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
-from quorate.kv.data.keyspace import FREED_PER_MS, LEAST_REMOVAL_ROOM_BYTES
+from quorate.kv.data.keyspace import FREED_PER_MS
+from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import OK, ErrorReply
@@ -87,9 +88,9 @@ def test_feed_stops_growing_in_a_full_cluster(server):
     server.write("QUORATE.FEED", "ADD", STREAM, "c:", 10**9)
     server.write("SET", "c:a", bytes(MAX_FEED_VALUE_BYTES))
     server.configure("maxmemory", 1)
-    calls = LEAST_REMOVAL_ROOM_BYTES // MAX_FEED_VALUE_BYTES + 50
+    calls = reserve_bytes(1) // MAX_FEED_VALUE_BYTES + 50
     assert {server.write("PEXPIRE", "c:a", 10**6) for _ in range(calls)} == {1}
-    assert server.read("MEMORY", "USAGE", STREAM) < LEAST_REMOVAL_ROOM_BYTES + 50_000
+    assert server.read("MEMORY", "USAGE", STREAM) < reserve_bytes(1) + 50_000
     (_, oldest), (_, last) = positions(server)
     assert (last, server.read("XLEN", STREAM)) == (1 + calls, last - oldest)
 

@@ -201,8 +201,9 @@ def encode_words(*words):
 
 
 @pytest.mark.parametrize("words", [("SET", "k"), ("HSET", "k", "f"), ("SETRANGE", "k", 0)])
-def test_what_undo_keeps_counts(words):
-    server = limited(2 * MIB)
+def test_what_undo_keeps_counts_as_data_at_level_7(words):
+    server = Server(7)
+    server.configure("maxmemory", 2 * MIB)
     server.write(*words, b"a" * (2 * MIB - 10_000))
     assert_aborted(server, [(*words, b"b" * (2 * MIB - 10_000))], "OOM")
 
@@ -325,7 +326,7 @@ def test_databases_that_undo_keeps_count():
     """Each took 3 KB and counted a twentieth of that."""
     server = limited(MIB)
     with peak_below(8 * MIB):
-        assert_aborted(server, [("SET", "k", 1), ("FLUSHDB",)] * 5_000, "OOM")
+        assert_aborted(server, [("SET", "k", 1), ("FLUSHDB",)] * 5_000, "changes exceed")
 
 
 # ---------------------------------------------------------------------- slices

@@ -214,8 +214,9 @@ def test_scripts_at_maxmemory(admin):
     admin("CONFIG", "SET", "maxmemory", 1)
     try:
         admin("FUNCTION", "LOAD", LIBRARY)
-        shebangs = [f"#!lua flags={flags}\n" for flags in ("", "allow-oom", "no-writes")]
-        for beginning in ("", "redis.call('DEL', 'none') ", *shebangs):
+        shebangs = [f"#!lua flags={flags}\n" for flags in ("allow-oom", "no-writes")]
+        # Redis refuses other scripts before they write, and we by their growth.
+        for beginning in ("redis.call('DEL', 'none') ", *shebangs):
             for name in ("GET", "INCR"):
                 admin("EVAL", beginning + PCALL, 0, name, "lua:full")
     finally:

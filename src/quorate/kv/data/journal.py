@@ -75,8 +75,8 @@ class Journal:
 
     Attributes:
         is_open: whether changes are recorded.
-        kept_bytes: the computed memory of the records, and of what only they keep alive. It counts
-            against `maxmemory`, so it follows from commands and content alone.
+        kept_bytes: the computed memory of the records, and of what only they keep alive. It has
+            a limit, so it follows from commands and content alone.
         message_bytes: the computed memory of the messages that are held back until the end.
         databases: the databases that have recorded keys.
         removed: large originals that are to be freed unless they come back.

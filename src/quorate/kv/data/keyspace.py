@@ -16,11 +16,12 @@ from quorate.kv.data.journal import Journal
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.marks import Marks
+from quorate.kv.data.reserve import Reserve, reserve_bytes
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.values import LastChanges
-from quorate.kv.errors import NoRoomError, RefusedError, TooManyMessagesError
+from quorate.kv.errors import NoRoomError, RefusedError, TooManyChangesError, TooManyMessagesError
 from quorate.kv.work import STEPS_PER_MS
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
@@ -45,7 +46,8 @@ _DATABASE_BYTES: Final = 8 * 1024
 """The computed memory of a dropped database, without its keys. Level 7 fixes it."""
 
 _LEAST_MARGIN_BYTES: Final = 1024 * 1024
-LEAST_REMOVAL_ROOM_BYTES: Final = 8 * 1024 * 1024
+_UNLIMITED_CHANGE_BYTES: Final = 512 * 1024 * 1024
+"""Without `maxmemory`, a script or transaction may take this much beyond a copy of the data."""
 _LEAST_REPLY_BYTES: Final = 17 * 1024 * 1024
 """Holds the longest element that a request can bring by default, with its key."""
 _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
@@ -94,6 +96,9 @@ class Keyspace:
         marks: what decides which keys are evicted.
         tolerated_bytes: not 0 during a write for which keys can be evicted. The data may then have
             this size, and is not full.
+        has_reserve: whether the rules of `Since.RESERVE` hold; read-only.
+        reserve: what a full cluster has lent.
+        admitted_size: not 0 during a write that an `Admission` judges. It replaces `greatest_size`.
         refused_bytes: the size that the data would have had when `require_room` last raised.
         must_undo: whether an inner recording has asked for the undo of the outermost one.
         counts: what has happened to keys on this node; no part of the replicated state.
@@ -109,7 +114,9 @@ class Keyspace:
         self.counts = KeyCounts()
         self.evicts = self._marks_reads = False
         self.marks = Marks(DEFAULT_SETTINGS.eviction_policy, DATABASES)
-        self.tolerated_bytes = self.refused_bytes = 0
+        self.tolerated_bytes = self.refused_bytes = self.admitted_size = 0
+        self.has_reserve = False
+        self.reserve = Reserve()
         self.clock = Clock()
         self.scripts = ScriptStore()
         self.tokens = Tokens()
@@ -148,9 +155,18 @@ class Keyspace:
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
             self.ceiling_ms = settings.ceiling_ms
             self.max_reply_bytes = _max_reply_bytes(settings)
-            self.feeds.max_size = self.max_memory + self.removal_room if self.max_memory else 0
+            self._limit_feeds()
             self.resume_key_events()
             self.events.add(SettingsChanged(settings))
+
+    def set_level(self, level: int) -> None:
+        self.has_reserve = level >= Since.RESERVE
+        self._limit_feeds()
+
+    def _limit_feeds(self) -> None:
+        room = self._margin if self.has_reserve else reserve_bytes(self.max_memory)
+        self.feeds.max_size = self.max_memory + room if self.max_memory else 0
+        self.feeds.assured_bytes = room if self.has_reserve else 0
 
     def set_feeds(self, table: FeedTable) -> None:
         """Replaces the feeds. Each needs its stream in database 0 before the next change."""
@@ -171,6 +187,11 @@ class Keyspace:
         return self._ledger.size
 
     @property
+    def written_size(self) -> int:
+        """`size` without the present write's entries in feeds, which have a limit of their own."""
+        return self._ledger.size - self.feeds.grown_bytes
+
+    @property
     def is_full(self) -> bool:
         """Whether `max_memory` refuses writes."""
         return 0 < self.max_memory < self._ledger.size and not self.tolerated_bytes
@@ -183,32 +204,60 @@ class Keyspace:
     @property
     def greatest_size(self) -> int:
         """The size that no write may exceed, if there is a limit: an eighth beyond the limit."""
-        limit = self.max_memory
-        return max(limit + max(_LEAST_MARGIN_BYTES, limit // 8), self.tolerated_bytes)
+        return max(self.max_memory + self._margin, self.tolerated_bytes)
 
     @property
-    def removal_room(self) -> int:
-        """How many more bytes the writes may use that a full cluster does not refuse."""
-        return max(LEAST_REMOVAL_ROOM_BYTES, self.max_memory // 4)
+    def _margin(self) -> int:
+        return max(_LEAST_MARGIN_BYTES, self.max_memory // 8)
+
+    @property
+    def _counted_size(self) -> int:
+        """The size that `has_room_for` limits.
+
+        A producer is undone before its entries make a feed drop others. A removal or a worker's
+        write never fails for them.
+        """
+        if not self.has_reserve:
+            return self._ledger.size + self._journal.kept_bytes
+        if self.admitted_size or (self._recordings and self.written_size < self._old_size):
+            return self.written_size
+        return self._ledger.size
 
     def has_room_for(self, size: int) -> bool:
         """Whether the data may grow by this many bytes, up to `greatest_size`.
 
-        What a recording keeps alive counts too. It may always use the size that the data had when
-        it began.
+        A recording may always use the size that the data had when it began.
         """
         if not self.max_memory:
             return True
-        most = self.greatest_size
+        most = self.admitted_size or self.greatest_size
         if self._recordings:
             most = max(most, self._old_size)
-        return self._ledger.size + self._journal.kept_bytes + size <= most
+        return self._counted_size + size <= most
 
     def require_room(self, size: int) -> None:
         """Raises `NoRoomError` unless the data may grow by this many bytes."""
         if not self.has_room_for(size):
-            self.refused_bytes = self._ledger.size + self._journal.kept_bytes + size
+            self.refused_bytes = self._counted_size + size
             raise NoRoomError
+
+    def check_recording(self) -> None:
+        """Refuses a script or transaction whose data and undo take more than the data twice.
+
+        No removal gets there: undo keeps each original once, and a record is smaller than a key.
+        """
+        limit = self.max_memory
+        most = 2 * max(self._old_size, limit)
+        most += reserve_bytes(limit) if limit else _UNLIMITED_CHANGE_BYTES
+        if self._ledger.size + self._journal.kept_bytes > most:
+            raise TooManyChangesError(most - self._old_size)
+
+    def repay(self, size: int, key_hashes: list[int]) -> None:
+        """Returns freed bytes to the reserve; see `Reserve.repay`."""
+        if not 0 < self.max_memory < self._ledger.size:
+            self.reserve.cancel_debts()
+        elif size > 0:
+            self.reserve.repay(size, key_hashes)
 
     def check_held_messages(self) -> None:
         """Refuses a script or transaction whose messages are larger together than a reply."""
@@ -296,7 +345,8 @@ class Keyspace:
             self.must_undo = True
             return
         self._journal.undo()
-        self.events.held.clear()
+        self.events.drop_held()
+        self.feeds.grown_bytes = 0
         for number, (database, changes) in enumerate(self._old_databases):
             self.databases[number], database.changes = database, changes
         self._recorded_drops.clear()
@@ -339,12 +389,13 @@ class Keyspace:
         self.clock.now_ms = date_ms
         if date_ms < self.clock.next_ms or elapsed_ms <= 0:
             return
-        count = min(FREED_PER_MS * elapsed_ms, MAX_FREED)
+        count, size = min(FREED_PER_MS * elapsed_ms, MAX_FREED), self.written_size
         for database in self.databases:
             freed = database.free_expired(count)
             self.counts.expired += freed
             count -= freed
             count -= database.free_expired_fields(count)
+        self.repay(size - self.written_size, [])
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 
     @property

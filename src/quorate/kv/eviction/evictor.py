@@ -109,7 +109,9 @@ class Evictor:
         victims = Victims(self._keyspace, self._context.random())
         events = self._keyspace.events
         writer, events.writer = events.writer, 0  # the write's own client does not know of these
+        size = self._keyspace.written_size
         victims.evict(target_bytes, max_steps)
+        self._keyspace.repay(size - self._keyspace.written_size, [])
         events.writer = writer
         self._count_steps(victims.steps)
         return not victims.is_exhausted

@@ -11,7 +11,7 @@ from hashlib import blake2b
 import msgspec
 
 from quorate.kv.data.values import LastChanges
-from quorate.kv.formats.section import decode_section
+from quorate.kv.formats.section import decode_section, encode_section
 
 _HASH_BYTES = 16
 _ITEMS_PER_STEP = 512
@@ -35,7 +35,9 @@ class KeyspaceHash:
         """Hashes the next section, a part with each step of the iterator."""
         contents = decode_section(section)
         # Whatever is not a key. Each section of keys repeats the limit and the time.
-        others = _encode(msgspec.structs.replace(contents, database=0, items=[], changes=None))
+        others = encode_section(
+            msgspec.structs.replace(contents, database=0, items=[], changes=None)
+        )
         if others != self._last_others:
             self._others.update(others)
             self._last_others = others

@@ -7,6 +7,7 @@ import msgspec
 from quorate.kv.acl.users import Users
 from quorate.kv.data.feeds.feed import Feed
 from quorate.kv.data.marks import MarksPart
+from quorate.kv.data.reserve import SavedReserve
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
@@ -50,6 +51,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         marks: a part of the marks, each in a section of its own behind the settings.
         last_token: in a section of its own, if it is not 0.
         feeds: in a section of their own, before their streams, if there are any.
+        reserve: in a section of its own, from level 8 on.
     """
 
     max_value_bytes: int
@@ -65,6 +67,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     marks: MarksPart | None = None
     last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
     feeds: list[Feed] | None = None
+    reserve: SavedReserve | None = None
 
 
 _decoder = msgspec.msgpack.Decoder(Section)
@@ -81,6 +84,12 @@ def is_string_part(part: object) -> bool:
     if not isinstance(part, list) or len(part) != 2:
         return False
     return part[0] in (MORE_OF_STRING, END_OF_STRING) and isinstance(part[1], bytes)
+
+
+def encode_section(section: Section) -> bytes:
+    """Encodes a section. Nodes that end at level 7 refuse the field `reserve`, even as None."""
+    fields = msgspec.structs.astuple(section)
+    return msgspec.msgpack.encode(fields[:-1] if section.reserve is None else fields)
 
 
 def decode_section(section: bytes) -> Section:

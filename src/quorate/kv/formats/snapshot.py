@@ -1,7 +1,7 @@
 """Snapshots of a keyspace from level 2 on, in sections."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final
 
@@ -25,6 +25,7 @@ from quorate.kv.formats.section import (
     MORE_OF_STRING,
     Section,
     decode_section,
+    encode_section,
     is_string_part,
     kind_of,
 )
@@ -69,10 +70,12 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
     )
     small: list[bytes] = []
     if keyspace.tokens.last:
-        small.append(_encoder.encode(Section(*head, 0, [], last_token=keyspace.tokens.last)))
+        small.append(encode_section(Section(*head, 0, [], last_token=keyspace.tokens.last)))
     if keyspace.has_feeds:
         feeds = [*keyspace.feeds.table.by_stream.values()]
-        small.append(_encoder.encode(Section(*head, 0, [], feeds=feeds)))
+        small.append(encode_section(Section(*head, 0, [], feeds=feeds)))
+    if (reserve := keyspace.reserve.saved()) is not None:
+        small.append(encode_section(Section(*head, 0, [], reserve=reserve)))
     return chain(rest, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
@@ -93,11 +96,11 @@ def _sections_without_keys(
     if settings is not None:
         yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
     for part in marks:
-        yield _encoder.encode(Section(*head, 0, [], marks=part))
+        yield encode_section(Section(*head, 0, [], marks=part))
     for script in scripts:
         yield _encoder.encode((*head, 0, [], None, None, 0, script))
     for rows in subscribers:
-        yield _encoder.encode(Section(*head, 0, [], subscribers=rows))
+        yield encode_section(Section(*head, 0, [], subscribers=rows))
 
 
 def _sections_with_keys(
@@ -190,6 +193,8 @@ def _restore_all_but_keys(contents: Section, keyspace: Keyspace) -> None:
         keyspace.scripts.restore(contents.script)
     if contents.subscribers is not None:
         restore_rows(contents.subscribers, keyspace)
+    if contents.reserve is not None:
+        keyspace.reserve.restore(contents.reserve)
     if contents.last_token:
         keyspace.tokens.last = contents.last_token
 
@@ -222,19 +227,25 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(rows))
     if keyspace.tokens.last:
         checksum.update(_encoder.encode(keyspace.tokens.last))
+    if (reserve := keyspace.reserve.saved()) is not None:
+        checksum.update(_encoder.encode(reserve))
     for feed in keyspace.feeds.table.by_stream.values():
         checksum.update(_encoder.encode(feed))
+    _add_databases(checksum.update, keyspace)
+    return checksum.digest()
+
+
+def _add_databases(update: Callable[[bytes], None], keyspace: Keyspace) -> None:
     for number, database in enumerate(keyspace.databases):
         changes = database.changes.copy()
-        checksum.update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))
+        update(_encoder.encode((changes.of_all, sorted(changes.of_some.items()))))
         for key_hash, key, stored in database.items():
             kept, deadline_ms = with_deadline(stored)
             value = unpack(kept)
             head = (number, key_hash, key, deadline_ms)
             if isinstance(value, String):
-                checksum.update(_encoder.encode((*head, encodable(value))))
+                update(_encoder.encode((*head, encodable(value))))
                 continue
-            checksum.update(_encoder.encode((*head, *value.digest_head())))
+            update(_encoder.encode((*head, *value.digest_head())))
             for item in value.digest_items():
-                checksum.update(_encoder.encode(item))
-    return checksum.digest()
+                update(_encoder.encode(item))

@@ -120,10 +120,12 @@ class ScriptHost:
         self._position = context.position
         self._database = context.keyspace.databases.index(context.database)
         self._is_read_only = is_read_only
-        self._is_full = context.keyspace.is_full
+        self._is_full = context.keyspace.is_full and context.level < Since.RESERVE
         if flags is None:
             return
         self._is_read_only = "no-writes" in flags
+        if context.admission is not None and "allow-oom" in flags:
+            context.admission.note_allow_oom()
         if self._is_full and not self._is_read_only and "allow-oom" not in flags:
             raise out_of_memory()
         if is_read_only and not self._is_read_only:
@@ -181,6 +183,8 @@ class ScriptHost:
             reply = script(self)
             context.max_reply_bytes = max_reply_bytes
             context.check_reply(reply_bytes(reply, counts_all=counts_all))
+            if context.admission is not None:
+                context.admission.end_script()
         except RefusedError as error:
             keyspace.undo()
             if self._old_budget is not None:
@@ -193,6 +197,8 @@ class ScriptHost:
                     self.used_steps // STEPS_PER_MS,
                     is_ceiling=isinstance(cause, TooMuchWorkError),
                 )
+            if type(error) is NoRoomError:  # from the admission; libraries know Redis's text
+                raise
             raise RefusedError(f"the script was undone: {cause.text}", code=cause.code) from None
         finally:
             keyspace.end_recording()

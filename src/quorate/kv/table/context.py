@@ -6,9 +6,11 @@ from typing import Any, Final, TypeVar
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import wrong_type
 from quorate.kv.errors import RefusedError
+from quorate.kv.table.admission import Admission
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
@@ -61,6 +63,7 @@ class Context:
         steps: how much work the command, or its transaction, has done.
         marks_uses: whether commands raise the marks of their keys, which only entries may do.
         is_scripted: whether a script has called the command.
+        admission: judges the present write, if the cluster is full.
         check_permission: checks a further call by the sender, as `User.check` does; None if the
             sender may do everything.
     """
@@ -68,6 +71,7 @@ class Context:
     __slots__ = (
         "_steps_per_pause",
         "_steps_to_pause",
+        "admission",
         "check_permission",
         "database",
         "index",
@@ -96,6 +100,7 @@ class Context:
         self._steps_to_pause = steps_per_pause
         self.marks_uses = False
         self.is_scripted = False
+        self.admission: Admission | None = None
         self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
@@ -168,13 +173,15 @@ class Context:
         """To be called after each write of a script or transaction, which the error undoes.
 
         Args:
-            may_add_data: whether the command has the flag `denyoom`. Other commands get more room,
-                so that a full cluster can remove data, although their records take memory too.
+            may_add_data: whether the command has the flag `denyoom`.
         """
         keyspace = self.keyspace
-        more_room = 0 if may_add_data else keyspace.removal_room
-        if self.level >= Since.MEMORY_MARGIN:
-            keyspace.require_room(-more_room)
+        if keyspace.has_reserve:
+            if may_add_data:
+                keyspace.require_room(0)
+            keyspace.check_recording()
+        elif self.level >= Since.MEMORY_MARGIN:
+            keyspace.require_room(0 if may_add_data else -reserve_bytes(keyspace.max_memory))
         keyspace.check_held_messages()
         keyspace.free_excess()
 

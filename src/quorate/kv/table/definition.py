@@ -199,7 +199,7 @@ class Command(Definition):
 
     Attributes:
         run: executes it.
-        may_add_data: whether `maxmemory` refuses it.
+        may_add_data: whether `maxmemory` can refuse it.
         is_slow: whether it may take some milliseconds.
         counts_own_work: whether it counts its work and checks the size of its reply at every
             level that has it. This follows from `level`: only the earliest commands do not.
@@ -287,8 +287,19 @@ class Command(Definition):
         Raises:
             RefusedError: the call has failed, and has changed nothing.
         """
-        if self.is_write and context.keyspace.has_feeds and not self.is_scripting:
-            check_write_with_feeds(context, self.name, arguments, self.used_keys)
+        admission = None
+        if self.is_write and not self.is_scripting:
+            if context.keyspace.has_feeds:
+                check_write_with_feeds(context, self.name, arguments, self.used_keys)
+            admission = context.admission
+            if admission is not None:
+                admission.begin_call(
+                    self.name,
+                    arguments,
+                    context.database,
+                    may_add_data=self.may_add_data,
+                    is_scripted=context.is_scripted,
+                )
         if len(arguments) == self.syntax.plain_length:
             context.options = NO_OPTIONS
             reply = _call(self.run, context, arguments, 1)
@@ -297,6 +308,8 @@ class Command(Definition):
             if len(arguments) > PART_ITEMS:
                 pause_point()
             reply = _call(self.run, context, values, 0)
+        if admission is not None:
+            admission.end_call(self.name, reply)
         if context.marks_uses:
             for key_hash in self.used_hashes(context, arguments):
                 context.keyspace.marks.note_use(key_hash)

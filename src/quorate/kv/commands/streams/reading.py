@@ -22,6 +22,7 @@ from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.integers import MAX_INTEGER
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 from quorate.protocol.stream_ids import format_id, next_id
 from quorate.slices import pause_point
@@ -33,6 +34,8 @@ _BY_KEY: Final = Shape.PAIRED_MAP
 _KEY_STEPS: Final = ID_STEPS + 3 * ROW_STEPS
 _DELIVERY_STEPS: Final = 12 * ROW_STEPS
 _APPEND_STEPS: Final = 2
+_SHARE_OF_ROOM: Final = 4
+"""The pending entries of one call take about this part of the memory that they may take."""
 _SHARE_OF_WORK: Final = 4
 """New entries are taken for this part of the work that is left. Scripts pay twice, and convert."""
 
@@ -131,6 +134,10 @@ class _GroupRead:
             if call.needs_ack:
                 context.spend(_APPEND_STEPS if self.new_ids[0] > last_pending_id else ASSIGN_STEPS)
                 self.growth += PENDING_ENTRY_BYTES
+                if context.level >= Since.RESERVE and not context.keyspace.has_room_for(
+                    self.growth * len(call.keys) * _SHARE_OF_ROOM
+                ):
+                    break
             if len(self.items) == call.count:
                 break
 

@@ -77,6 +77,7 @@ class EventStream:
         self.writer = 0
         self._journal = journal
         self._ready: list[Event] = []
+        self._held_keys: set[bytes] = set()
 
     def __len__(self) -> int:
         return len(self._ready)
@@ -98,9 +99,17 @@ class EventStream:
         self.add(message)
 
     def key_changed(self, key: bytes) -> None:
-        """Reports a change if the node wants it. Consecutive changes of a key are one event."""
+        """Reports a change if the node wants it. Consecutive changes of a key are one event.
+
+        So are all its changes in a recording, which may run for minutes.
+        """
         if self.interest.is_active and key in self.interest:
-            events = self.held if self._journal.is_open else self._ready
+            if self._journal.is_open:
+                if key not in self._held_keys:
+                    self._held_keys.add(key)
+                    self.held.append(KeyChanged(key, self.writer))
+                return
+            events = self._ready
             last = events[-1] if events else None
             if not (
                 isinstance(last, KeyChanged) and last.key == key and last.writer == self.writer
@@ -114,8 +123,13 @@ class EventStream:
     def all_keys_changed(self) -> None:
         self.add(AllKeysChanged())
 
+    def drop_held(self) -> None:
+        self.held.clear()
+        self._held_keys.clear()
+
     def release_held(self) -> None:
         """Passes the held events to the node in parts, and lets it handle each."""
+        self._held_keys.clear()
         while self.held:
             self._ready += self.held[:RELEASED_AT_ONCE]
             del self.held[:RELEASED_AT_ONCE]

@@ -43,6 +43,8 @@ class FeedStreams:
     Attributes:
         table: the feeds; only `Keyspace.set_feeds` changes it.
         max_size: no stream grows while all keys take more bytes than this; 0 for no limit.
+        assured_bytes: each stream may grow to an equal part of this, in spite of `max_size`.
+        grown_bytes: what appends have added to the streams since the present write began.
     """
 
     def __init__(
@@ -54,7 +56,7 @@ class FeedStreams:
         ledger: Ledger,
     ) -> None:
         self.table = NO_FEEDS
-        self.max_size = 0
+        self.max_size = self.assured_bytes = self.grown_bytes = 0
         self._databases = databases
         self._clock = clock
         self._tokens = tokens
@@ -138,9 +140,11 @@ class FeedStreams:
             self._trim(stream, feed.max_length)
         if 0 < self.max_size < self._ledger.size:
             # A full cluster accepts `EXPIRE` and `RENAME`, which could fill a node's memory here.
-            while stream.size > old_size and stream.length > 1:
+            most = max(old_size, self.assured_bytes // len(self.table.by_stream))
+            while stream.size > most and stream.length > 1:
                 self._trim(stream, stream.length - 1)
         database.update(feed.stream, stream)
+        self.grown_bytes += stream.size - old_size
         events.writer = writer
         pause_point()
 

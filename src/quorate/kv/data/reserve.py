@@ -1,0 +1,116 @@
+"""The memory above `maxmemory` that a full cluster lends to the programs that empty it.
+
+A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
+cannot tell every such write from a producer's. So the reserve keeps an account for each *kind* of
+write (`table.admission`), and no kind gets more than it leaves to the others. A producer that
+passes for a worker then stops only itself.
+
+All growth of a full cluster is some kind's debt, and each freed byte repays one. So the data never
+exceeds its size at becoming full by more than the debts, however far the limit was lowered.
+Level 8 fixes the numbers.
+"""
+
+from typing import Final
+
+UNREFUSED: Final = -1
+"""The kind of all writes that cannot be refused, although they may add some bytes: `EXPIRE`."""
+LEAST_SHARE_BYTES: Final = 64 * 1024
+"""Any kind may owe this much."""
+MAX_KINDS: Final = 64
+"""Further kinds share one account."""
+MAX_KEYS: Final = 64
+"""An account remembers the last keys of its writes."""
+POP_CREDIT_MS: Final = 15 * 60_000
+"""Longer than the longest command, which may come between a pop and the record of its job."""
+_OTHER_KINDS: Final = -2
+_LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
+_RECORD_BYTES: Final = 4 * 1024
+"""What a worker may record about a job, beside two copies of it."""
+
+SavedReserve = tuple[int, int, list[tuple[int, int, list[int]]]]
+"""The credit of pops and its deadline; the kind, debt and key hashes of each account."""
+
+
+def reserve_bytes(max_memory: int) -> int:
+    """Returns the size of the reserve above a limit."""
+    return max(_LEAST_RESERVE_BYTES, max_memory // 4)
+
+
+class _Account:
+    def __init__(self, debt: int, key_hashes: list[int]) -> None:
+        self.debt = debt
+        self.key_hashes = key_hashes
+
+
+class Reserve:
+    """The debts of a full cluster; a part of the replicated state."""
+
+    def __init__(self) -> None:
+        self._accounts: dict[int, _Account] = {}
+        self._pop_credit = 0
+        self._pop_deadline_ms = 0
+
+    def note_pop(self, length: int, *, max_memory: int, now_ms: int) -> None:
+        """Lets records grow for elements of this length, which only a client has by now."""
+        credit = self.pop_credit(now_ms) + 2 * length + _RECORD_BYTES
+        self._pop_credit = min(credit, reserve_bytes(max_memory))
+        self._pop_deadline_ms = now_ms + POP_CREDIT_MS
+
+    def pop_credit(self, now_ms: int) -> int:
+        """Returns how much the records of recently popped jobs may take."""
+        return self._pop_credit if now_ms < self._pop_deadline_ms else 0
+
+    def room_for(self, kind: int, *, most_debt: int, max_memory: int) -> int:
+        """Returns how many bytes the next write of a kind may add."""
+        account = self._accounts.get(self._account_of(kind))
+        debt = 0 if account is None else account.debt
+        free = size = reserve_bytes(max_memory)
+        for other, each in self._accounts.items():
+            # Deadlines can double the size of short keys, and that must not stop the workers.
+            free -= max(0, each.debt - max_memory - size) if other == UNREFUSED else each.debt
+        fair = (free - debt) * 3 // 4  # so one long write gets more than half, and never all
+        return max(0, LEAST_SHARE_BYTES - debt, min(fair, most_debt - debt))
+
+    def _account_of(self, kind: int) -> int:
+        has_own = kind in self._accounts or len(self._accounts) < MAX_KINDS or kind == UNREFUSED
+        return kind if has_own else _OTHER_KINDS
+
+    def lend(self, size: int, kind: int, key_hashes: list[int]) -> None:
+        """Adds the growth of a write to the debt of its kind."""
+        account = self._accounts.setdefault(self._account_of(kind), _Account(0, []))
+        account.debt += size
+        older = [each for each in account.key_hashes if each not in key_hashes]
+        account.key_hashes = (older + key_hashes)[-MAX_KEYS:]
+
+    def repay(self, size: int, key_hashes: list[int]) -> None:
+        """Lowers debts by the bytes that a write to these keys has freed.
+
+        Kinds that have written to these keys come first, so that an acknowledgement repays the
+        record of its job and not a producer. Then small debts come before large ones.
+        """
+        keys = set(key_hashes)
+        order = [
+            (keys.isdisjoint(each.key_hashes), each.debt, kind)
+            for kind, each in self._accounts.items()
+        ]
+        for _, debt, kind in sorted(order):
+            if debt > size:
+                self._accounts[kind].debt -= size
+                return
+            size -= debt
+            del self._accounts[kind]
+
+    def cancel_debts(self) -> None:
+        """To be called when the data is within its limit again."""
+        self._accounts.clear()
+
+    def saved(self) -> SavedReserve | None:
+        """Returns the state for a snapshot; None if it is that of a new reserve."""
+        if not self._accounts and not self._pop_credit:
+            return None
+        accounts = [(kind, each.debt, each.key_hashes) for kind, each in self._accounts.items()]
+        return self._pop_credit, self._pop_deadline_ms, accounts
+
+    def restore(self, saved: SavedReserve) -> None:
+        self._pop_credit, self._pop_deadline_ms, accounts = saved
+        self._accounts = {kind: _Account(debt, hashes) for kind, debt, hashes in accounts}

@@ -1,0 +1,185 @@
+"""Decides which writes a full cluster executes, by what they do; from level 8 on.
+
+| a write that                                           | may add                             |
+|--------------------------------------------------------|-------------------------------------|
+| has no command that adds data                          | whatever it needs                   |
+| *takes* from a queue, or is a script with `allow-oom`  | its kind's share of the `Reserve`   |
+| only keeps *records*: fields, members and leases       | that share, as far as pops earn it  |
+| *produces*: any other                                  | nothing                             |
+
+The *kind* of a write is the set of its commands that write. A script or transaction is judged at
+its end, by its net growth. A single command cannot be undone, so it is judged before it runs.
+"""
+
+from typing import Final
+from zlib import crc32
+
+from quorate.kv.data.database import Database
+from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.reserve import LEAST_SHARE_BYTES, MAX_KEYS, UNREFUSED, reserve_bytes
+from quorate.kv.errors import NoRoomError
+from quorate.protocol.replies import NULL_ARRAY, Reply
+
+_MOVES: Final = frozenset(["blmove", "brpoplpush", "lmove", "rpoplpush", "smove"])
+"""They count as adding nothing, although most have the flag `denyoom`."""
+_BLOCKING_POPS: Final = frozenset(["blmpop", "blpop", "brpop", "bzmpop", "bzpopmax", "bzpopmin"])
+POPS: Final = _MOVES.union(
+    _BLOCKING_POPS, ["lmpop", "lpop", "rpop", "spop", "xreadgroup", "zmpop", "zpopmax", "zpopmin"]
+)
+"""The commands that hand elements to a client, unless they find none."""
+_TAKING: Final = POPS | frozenset(["lrem", "xack", "zrem"])
+_OF_CONSUMERS: Final = frozenset(["xautoclaim", "xclaim", "xgroup", "xreadgroup"])
+"""They add data without having the flag `denyoom`."""
+_ON_FIELDS: Final = frozenset(["hincrby", "hincrbyfloat", "hmset", "hset", "hsetnx"])
+_ON_MEMBERS: Final = frozenset(["sadd", "zadd"])
+_ON_COUNTERS: Final = frozenset(["decr", "decrby", "incr", "incrby"])
+_EXPIRIES: Final = frozenset([b"EX", b"EXAT", b"PX", b"PXAT"])
+_CONDITIONS: Final = frozenset([b"IFEQ", b"NX", b"XX"])
+_MAX_SET_ARGUMENTS: Final = 8
+MAX_SHORT_BYTES: Final = 256
+"""A longer string is no record."""
+MAX_REGISTRY_BYTES: Final = 256 * 1024
+"""A single command that adds to a larger set or hash produces."""
+
+
+def has_found(reply: Reply) -> bool:
+    """Whether the reply to a pop or removal says that there was an element."""
+    return reply is not NULL_ARRAY and bool(reply)
+
+
+class Admission:
+    """Judges one write that begins in a full cluster, or that is too long for the margin.
+
+    Attributes:
+        was_full: whether the cluster was full before the write; read-only.
+    """
+
+    def __init__(self, keyspace: Keyspace, *, is_transaction: bool) -> None:
+        self._is_transaction = is_transaction
+        self._keyspace = keyspace
+        self._old_size = keyspace.size
+        self.was_full = keyspace.is_full
+        self._names: set[str] = set()
+        self._key_hashes: list[int] = []
+        self._adds = self._takes = self._produces = False
+        self._logs_event = self._creates_hash = False
+        keyspace.admitted_size = self._old_size + max(
+            reserve_bytes(keyspace.max_memory), self._room_in_margin
+        )
+
+    def begin_call(
+        self,
+        name: str,
+        arguments: list[bytes],
+        database: Database,
+        *,
+        may_add_data: bool,
+        is_scripted: bool,
+    ) -> None:
+        """To be called before each command that writes. See `Command` and `Context`.
+
+        A single command is refused here, or gets a limit for `Context.check_growth`.
+        """
+        self._names.add(name)
+        key = _key_of(name, arguments)
+        if len(self._key_hashes) < MAX_KEYS:
+            self._key_hashes.append(crc32(key))
+        if name in _OF_CONSUMERS:
+            self._adds = self._takes = True
+        elif may_add_data and name not in _MOVES:
+            self._adds = True
+            if name in _ON_FIELDS:
+                self._creates_hash = self._creates_hash or database.size_of(key) is None
+            elif name == "xadd" and is_scripted:
+                self._logs_event = True  # a record too, unless it announces a new job
+            elif name not in _ON_MEMBERS and not _is_short_record(name, arguments, database):
+                self._produces = True
+        if self._adds and not is_scripted and not self._is_transaction:
+            self._produces |= not self._takes and not _is_single_record(name, arguments, database)
+            if self._produces and self.was_full:
+                raise NoRoomError
+            self._keyspace.admitted_size = self._old_size + self._room
+
+    def end_call(self, name: str, reply: Reply) -> None:
+        """To be called after such a command has succeeded."""
+        if name in _TAKING and has_found(reply):
+            self._takes = True
+
+    def note_allow_oom(self) -> None:
+        self._takes = True
+
+    def end_script(self) -> None:
+        """Raises `NoRoomError` if a script has to be undone. A transaction is judged as a whole."""
+        if not self._is_transaction and not self.admits_result():
+            raise NoRoomError
+
+    def admits_result(self) -> bool:
+        """Whether the script or transaction that has just run may stand."""
+        growth = self._growth
+        return growth <= 0 or not self._adds or growth <= self._room
+
+    def settle(self) -> None:
+        """Books what the write has added or freed."""
+        keyspace, growth = self._keyspace, self._growth
+        keyspace.admitted_size = 0
+        if growth <= 0:
+            keyspace.repay(-growth, self._key_hashes)
+        elif self.was_full:
+            keyspace.reserve.lend(growth, self._kind, self._key_hashes if self._adds else [])
+
+    @property
+    def _growth(self) -> int:
+        return self._keyspace.written_size - self._old_size
+
+    @property
+    def _kind(self) -> int:
+        if not self._adds:
+            return UNREFUSED
+        return crc32(" ".join(sorted(self._names)).encode(), int(self._takes))
+
+    @property
+    def _room_in_margin(self) -> int:
+        return 0 if self.was_full else self._keyspace.greatest_size - self._old_size
+
+    @property
+    def _room(self) -> int:
+        """How many bytes the write may add."""
+        reserve, limit = self._keyspace.reserve, self._keyspace.max_memory
+        if self._takes:
+            most_debt = reserve_bytes(limit)
+        elif self._produces or (self._logs_event and self._creates_hash):
+            return self._room_in_margin
+        else:
+            most_debt = LEAST_SHARE_BYTES + reserve.pop_credit(self._keyspace.clock.now_ms)
+        share = reserve.room_for(self._kind, most_debt=most_debt, max_memory=limit)
+        return max(share, self._room_in_margin)
+
+
+def _key_of(name: str, arguments: list[bytes]) -> bytes:
+    """Returns a likely key of a call. A wrong one changes only which debt is repaid first."""
+    if len(arguments) < 2:
+        return b""
+    return arguments[-2] if name == "xreadgroup" else arguments[1]
+
+
+def _has_option(arguments: list[bytes], options: frozenset[bytes]) -> bool:
+    return any(each[:5].upper() in options for each in arguments[3:_MAX_SET_ARGUMENTS])
+
+
+def _is_short_record(name: str, arguments: list[bytes], database: Database) -> bool:
+    """Whether a call sets a lease, or updates a counter or a position."""
+    is_short = name == "set" and len(arguments) > 2 and len(arguments[2]) <= MAX_SHORT_BYTES
+    if is_short and _has_option(arguments, _EXPIRIES):
+        return True
+    is_update = is_short or name in _ON_COUNTERS
+    return is_update and database.size_of(_key_of(name, arguments)) is not None
+
+
+def _is_single_record(name: str, arguments: list[bytes], database: Database) -> bool:
+    """Whether a command alone takes a lock, joins a small set, or updates a small hash."""
+    if name == "set":
+        return _has_option(arguments, _CONDITIONS) and _has_option(arguments, _EXPIRIES)
+    if name != "sadd" and name not in _ON_FIELDS:
+        return False
+    size = database.size_of(_key_of(name, arguments))
+    return name == "sadd" if size is None else size <= MAX_REGISTRY_BYTES
