@@ -1,5 +1,6 @@
 """Celery as its guide sets it up, with a short visibility timeout and one task."""
 
+import os
 import re
 from collections.abc import Callable
 
@@ -29,7 +30,8 @@ if USES_SENTINEL:
         **timeouts,
     }
 else:
-    app.conf.broker_transport = "quorate.celery:Transport"
+    if os.environ["JOBS_CLIENT"] == "quorate.Redis":
+        app.conf.broker_transport = "quorate.celery:Transport"
     app.conf.broker_url = ";".join(f"redis://{server}/0" for server in SERVERS)
 
 

@@ -70,6 +70,9 @@ class Ledger:
         """Returns how many of these jobs have had this event."""
         return sum(job in jobs for job in self._events[event])
 
+    def jobs_with(self, event: str) -> set[int]:
+        return set(self._events[event])
+
     def jobs_per_s(self, jobs: range) -> float:
         """Returns the rate from the first accepted job to the last run."""
         return len(jobs) / (self.times_s("ran", jobs)[-1] - self.times_s("accepted", jobs)[0])

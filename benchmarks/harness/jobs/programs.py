@@ -26,7 +26,7 @@ class Program:
 
     Attributes:
         name: the library.
-        client: `Sentinel` or `quorate.Redis`.
+        client: `Sentinel`, `quorate.Redis`, or for Celery's own transport `redis://`.
         application: the command that takes `produce` and `inspect`.
         worker: the command of a worker; `{number}` is replaced.
         workers: how many worker processes run.

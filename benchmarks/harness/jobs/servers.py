@@ -122,6 +122,12 @@ class QuorateServers(Servers):
     name = "Quorate"
     sentinel_port = CLIENT_PORT
 
+    def set_max_memory(self, size: int) -> None:
+        wait_for(lambda: self._ask(self.hosts[0], "CONFIG", "SET", "maxmemory", size) == "OK", "OK")
+
+    def data_bytes(self) -> int:
+        return int(self._info(self.hosts[0], "memory")["used_memory_dataset"])
+
     def start(self) -> None:
         nodes = self._network.found(len(self.hosts))
         self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
