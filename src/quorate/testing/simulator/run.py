@@ -8,6 +8,8 @@ _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
 """The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
 _GOOD_CLOCKS = 0.75
 """The share of runs with locks in which leases must hold. In the others only tokens protect."""
+_BACKLOGS = 0.5
+"""The share of runs with locks in which the cluster is full at times, if it may be."""
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,6 +70,12 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     def may_fill_memory(self) -> bool:
         """Whether `maxmemory` may be reached: the clients of upgrades and users expect no `OOM`."""
         return not (self.upgrade or self.users)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the cluster is full at times, while locks, feeds and a worker go on."""
+        is_drawn = random.Random(f"backlog of {self.seed}").random() < _BACKLOGS
+        return is_drawn and self.coordination and self.may_fill_memory
 
     @property
     def has_good_clocks(self) -> bool:

@@ -37,6 +37,7 @@ from quorate.testing.simulator.workloads.clients import (
     PlainClient,
 )
 from quorate.testing.simulator.workloads.collection_scripts import CollectionScripts
+from quorate.testing.simulator.workloads.coordination.backlog import MAX_JOBS, Backlog
 from quorate.testing.simulator.workloads.coordination.mix import CoordinationMix
 from quorate.testing.simulator.workloads.coordination.surroundings import CoordinationRun
 from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringClient
@@ -227,6 +228,14 @@ class ClientMix:
         run = CoordinationRun(self._cluster, self.dial, self._options)
         coordination = CoordinationMix(run, self._unix_time)
         self.clients.update(coordination.clients)
+        if self._options.has_backlog:
+            backlog = Backlog(run)
+            scripts: dict[str, Callable[[str], Script]] = {
+                "backlog-limit": backlog.limit_memory,
+                "backlog-producer": backlog.produce,
+                "backlog-worker": backlog.work,
+            }
+            self._add_scripts(scripts, self.dial, run.rng)
         return coordination
 
     def _add_scripts(
@@ -300,7 +309,7 @@ class ClientMix:
         if self.queues is not None:
             keys += self.queues.memory_in_keys
         if self._coordination is not None:
-            keys += self._coordination.memory_in_keys
+            keys += self._coordination.memory_in_keys + 2 * MAX_JOBS * self._options.has_backlog
         return keys
 
     def check_scripts(self, node: Node) -> None:
@@ -367,6 +376,7 @@ def is_client_name(name: str) -> bool:
         r"(clerk|collections|lua|plain|reader|redis|transactions|visitor)-\d"
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
+        "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|maxmemory"
     )
     return re.fullmatch(names, name) is not None

@@ -46,6 +46,7 @@ _UNTRIMMED_PREFIX = b"watch"
 """Its feed has the same changes. Readers choose the narrower feed, and consumers this one."""
 _UNTRIMMED_STREAM = b"quorate:feed:" + _UNTRIMMED_PREFIX
 _NEVER_REACHED = 1_000_000
+_MAX_WRITES = 2_000
 _READ_PREFIXES = (_PREFIX, _PREFIX + b"a")
 _KEYS = [_PREFIX + name for name in (b"a1", b"a2", b"b1", b"b2")]
 _RESULTS = b"consumed"
@@ -79,6 +80,15 @@ class Feeds:
     @property
     def _unix_ms(self) -> int:
         return self._unix_time.now.applied_ms
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the feeds can take another write, and still lose no entry in a full cluster."""
+        options = self._run.options
+        has_limits = options.has_backlog or options.collections or options.queues
+        return (
+            not (has_limits and options.may_fill_memory) or len(self.history.writes) < _MAX_WRITES
+        )
 
     def create(self) -> Program[None]:
         if not self.is_created:
@@ -182,6 +192,7 @@ class FeedWriter(CrashingClient):
             yield from self._run.attempt(self._feeds.create())
             if self._feeds.is_created:
                 yield from self._run.attempt(self._feeds.sample())
+            if self._feeds.is_created and self._feeds.has_room:
                 yield from self._feeds.write()
             yield self._run.rng.choice((PAUSE_US // 10, 2 * PAUSE_US))
 

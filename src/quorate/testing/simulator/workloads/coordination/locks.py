@@ -26,7 +26,7 @@ from quorate.client.core.coordination.scripts import (
     read_leader,
     requirement,
 )
-from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError
+from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError, OutOfMemoryError
 from quorate.kv.query import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
@@ -196,6 +196,8 @@ class _LockProcess:
 
     def _note_result(self, lock_call: LockCall, result: LockResult) -> None:
         """Notes a release, or an arrival in the queue. A waiter arrives again after its lease."""
+        if isinstance(result, OutOfMemoryError):
+            raise HistoryError(f"a full cluster has refused {lock_call}")
         contender = lock_call.contender
         attempt = self._attempts[contender]
         self._process.after(0, partial(self._locks.check_believers, attempt.history))
