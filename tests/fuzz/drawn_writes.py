@@ -67,7 +67,7 @@ end
 return replies
 """
 _LIMITS = (
-    [b"SRANDMEMBER", b"set:32", b"-100000000"],  # the ceiling on work
+    [b"SRANDMEMBER", b"set:32", b"-10000000000"],  # the ceiling on work
     [b"SETRANGE", b"padded", b"1100000", b"x"],  # the margin of `maxmemory`, unless keys go
 )
 

@@ -101,7 +101,7 @@ class Twin:
 
 
 def undo(server, calls):
-    endless = ("SRANDMEMBER", "set", -100_000_000)
+    endless = ("SRANDMEMBER", "set", -10_000_000_000)
     assert server.transact(*calls, ("SADD", "set", 1), endless).code == "EXECABORT"
 
 

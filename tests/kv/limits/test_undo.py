@@ -79,7 +79,7 @@ def run_aborted(server, calls):
     """A transaction has no effective `SELECT`: each call names its database."""
     calls = [*calls, ("EVAL", "redis.call('DEL', 'a')", 0), ("SADD", "last", 1)]
     databases = [*accumulate(calls, lambda n, w: w[1] if w[0] == "SELECT" else n, initial=0)]
-    last = ("SRANDMEMBER", "last", -100_000_000)
+    last = ("SRANDMEMBER", "last", -10_000_000_000)
     assert server.transact(*calls, last, databases=databases).code == "EXECABORT"
 
 
