@@ -13,7 +13,7 @@ from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import OK, ErrorReply
 
 STREAM = b"quorate:feed:c"
-UNDONE = "redis.call('SADD', 'last', 1) redis.call('SRANDMEMBER', 'last', -100000000)"
+UNDONE = "redis.call('SADD', 'last', 1) redis.call('SRANDMEMBER', 'last', -10000000000)"
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.formats.short_writes import encode_command
-from quorate.kv.work import DEFAULT_MAX_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
+from quorate.kv.work import SHORT_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.kv.writes import decode_long_write
 from quorate.protocol.replies import OK, ErrorReply, Shape, Shaped
 from quorate.protocol.reply_size import reply_bytes
@@ -60,13 +60,13 @@ def peak_below(size):
 # ---------------------------------------------------------------------- settings
 
 
-def test_ceiling_is_replicated_state_only_while_it_differs_from_the_default():
-    server = Server()
+def test_ceiling_of_level_7_is_state_only_while_it_differs_from_the_default():
+    server = Server(7)
     digest = server.machine.digest()
     assert server.configure("max-work-ms", 10) == OK
     assert figures(server.restart()).settings.max_work_ms == 10
     assert server.restart().machine.digest() == server.machine.digest() != digest
-    server.configure("max-work-ms", DEFAULT_MAX_WORK_MS)
+    server.configure("max-work-ms", SHORT_WORK_MS)
     assert server.machine.digest() == digest
 
 
@@ -133,7 +133,7 @@ def test_price_lets_a_transaction_have_200_000_commands(words):
     server = Server()
     calls = [(words[0], f"key:{n}", *words[1:]) for n in range(200)]
     server.transact(*calls)
-    assert 0 < server.machine.entry_steps * 1_000 < DEFAULT_MAX_WORK_MS * STEPS_PER_MS
+    assert 0 < server.machine.entry_steps * 1_000 < SHORT_WORK_MS * STEPS_PER_MS
 
 
 @pytest.mark.processor(5)
@@ -332,7 +332,7 @@ def test_databases_that_undo_keeps_count():
 # ---------------------------------------------------------------------- slices
 
 
-@pytest.mark.parametrize("max_work_ms", [10, DEFAULT_MAX_WORK_MS])
+@pytest.mark.parametrize("max_work_ms", [10, SHORT_WORK_MS])
 def test_long_transaction_pauses_and_shows_the_figures_from_before(max_work_ms):
     server, twin = Server(), Server()
     calls = [("FLUSHALL",), *[("SET", f"key:{n}", n) for n in range(5_000)]]

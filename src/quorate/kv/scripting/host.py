@@ -115,6 +115,7 @@ class ScriptHost:
             self.max_bytes = max(self.max_bytes, wanted // _MAX_MEMORY_PER_SCRIPT_BYTE)
             self._max_reply_bytes = max(self._max_reply_bytes, min(wanted, self.max_bytes))
         self._first_steps = self.steps
+        self._refused_steps = 0  # counted, but not done: a command was refused before its work
         self._lowered_ceiling = ""
         self._context = context
         self._position = context.position
@@ -194,7 +195,7 @@ class ScriptHost:
                 overruns.note_undo(
                     ScriptCall(name, source, database, keys),
                     keyspace.clock,
-                    self.used_steps // STEPS_PER_MS,
+                    (self.used_steps - self._refused_steps) // STEPS_PER_MS,
                     is_ceiling=isinstance(cause, TooMuchWorkError),
                 )
             if type(error) is NoRoomError:  # from the admission; libraries know Redis's text
@@ -215,6 +216,7 @@ class ScriptHost:
         except NoRoomError as error:
             raise LimitError(error.text, code=error.code) from None
         except TooMuchWorkError:
+            self._refused_steps = max(0, self.max_steps - self.steps)
             self.steps = 2 * self.max_steps  # so the sandbox ends the script
             return None
         except RefusedError as error:
