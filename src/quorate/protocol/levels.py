@@ -104,3 +104,9 @@ class Since:
     """Strings that collide in Lua have their true price, and are collected early."""
     RESERVE: Final = 8
     """A full cluster judges writes by what they do, and lends memory to those of workers."""
+    SESSION_MEMORY: Final = 8
+    """Stored replies count with their overhead, and closed or unused sessions make room."""
+    SCRIPT_CACHE_MEMORY: Final = 8
+    """The caches of scripts shrink with `maxmemory`."""
+    SUBSCRIPTION_RESERVE: Final = 8
+    """Subscriptions may exceed their limit while nodes disconnect the largest subscribers."""
