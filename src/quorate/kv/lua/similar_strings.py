@@ -16,8 +16,8 @@ _COUNTED_BYTES_PER_UNIT: Final = 32
 _PAIR_BYTES: Final = 128
 _COMPARED_BYTES_PER_UNIT: Final = 1024
 _FEW_SIMILAR: Final = 32
-_PREFIX_PAIR_BYTES: Final = 128
-_PREFIX_BYTES_PER_UNIT: Final = 256
+_PREFIX_PAIR_BYTES: Final = 96
+_PREFIX_BYTES_PER_UNIT: Final = 192
 
 
 def _common_prefix(text: bytes, other: bytes) -> int:
