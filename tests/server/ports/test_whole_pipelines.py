@@ -83,6 +83,27 @@ async def test_beyond_the_limit_each_command_is_refused(new_server, monkeypatch)
         assert server.spools.memory_bytes == 0
 
 
+@pytest.mark.long
+async def test_a_stalled_client_costs_no_other_its_pipeline(new_server):
+    limits = NodeLimits(node_output_bytes=16 * MIB, node_spool_bytes=24 * MIB)
+    async with (
+        new_server(limits=limits) as server,
+        raw_client(server) as stalled,
+        raw_client(server) as client,
+    ):
+        await send(stalled, pipeline())
+        await send(client, pipeline())
+        client.shutdown(socket.SHUT_WR)
+        is_complete = await read_to_the_end(client) == replies()
+        assert is_complete
+        stalled.shutdown(socket.SHUT_WR)
+        received = await read_to_the_end(stalled)
+        refused = received.count(REFUSAL)
+        is_told = received == replies(PAGES - refused) + REFUSAL * refused
+        assert is_told
+        assert server.spools.memory_bytes == 0
+
+
 async def test_a_client_that_reads_needs_no_spool(new_server):
     limits = NodeLimits(node_output_bytes=2 * MIB, node_spool_bytes=0)
     async with new_server(limits=limits) as server, raw_client(server) as client:

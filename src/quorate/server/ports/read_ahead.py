@@ -33,7 +33,7 @@ class ReadAhead:
         is_node_ready: whether the node takes input of this client.
         pass_on: gives input to the node.
         on_drained: called when the node has received all input, and would take more.
-        on_overflow: called when the client has waited for room too long.
+        on_overflow: called when the rest of the pipeline has to be refused, for lack of room.
     """
 
     def __init__(
@@ -65,11 +65,31 @@ class ReadAhead:
         self._unreported_bytes = 0
         self._has_input_ended = False
         self._is_closed = False
+        self._active_at = self._loop.time()
+        space.holders.add(self)
 
     @property
     def has_input(self) -> bool:
         """Whether input waits in the spool."""
         return not self._spool.is_empty
+
+    @property
+    def spooled_bytes(self) -> int:
+        return self._spool.size
+
+    @property
+    def is_idle(self) -> bool:
+        """See `SpoolHolder`."""
+        is_quiet = self._loop.time() - self._active_at >= REFUSE_AFTER_S
+        if not (is_quiet and self._is_stalled) or self._transport.is_closing():
+            return False
+        return not self._is_waiting_to_send()
+
+    def overflow(self) -> None:
+        """See `SpoolHolder`."""
+        self._has_overflowed = True
+        self._space.holders.discard(self)
+        self._on_overflow()
 
     def limit(self, buffer: memoryview) -> memoryview:
         """Returns the part of the buffer to read into. Other clients need room too."""
@@ -77,6 +97,7 @@ class ReadAhead:
 
     def receive(self, data: bytes) -> None:
         """Handles plain text from the socket."""
+        self._active_at = self._loop.time()
         if self._is_stalled:
             self._report_progress(len(data))
         if self._is_direct:
@@ -99,6 +120,7 @@ class ReadAhead:
 
     def replies_moved(self) -> None:
         """Notes that the socket has taken replies."""
+        self._active_at = self._loop.time()
         if self._stall_timer is not None:
             self._stall_timer.cancel()
         self._stall_timer = None
@@ -119,6 +141,7 @@ class ReadAhead:
         """Drops the input, and leaves the socket to the caller."""
         self._is_closed = True
         self._spool.clear()
+        self._space.holders.discard(self)
         self._space.stop_waiting(self._regulate)
         self._cancel_refusal()
         self.replies_moved()
@@ -183,13 +206,14 @@ class ReadAhead:
             self._refusal_timer = self._loop.call_later(REFUSE_AFTER_S, self._refuse, unread)
 
     def _refuse(self, unread_before: int) -> None:
-        if self._transport.is_closing():
+        if self._transport.is_closing() or self._has_overflowed:
             return
+        # Otherwise it needs no room, or it reads, but slowly.
         if self._is_waiting_to_send() and self._unread_bytes() == unread_before:
-            self._has_overflowed = True
-            self._on_overflow()
-        else:  # it needs no room, or it reads, but slowly
-            self._schedule_refusal()
+            for holder in self._space.choose_refused(self, REFUSE_AFTER_S / 2):
+                holder.overflow()
+            self._clients.progressed(self._connection)  # the wait was not its fault
+        self._schedule_refusal()
 
     def _is_waiting_to_send(self) -> bool:
         return has_unread_input(self._transport.get_extra_info("socket"))

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import IO
+from typing import IO, Protocol
 
 from quorate.node.limits import NodeLimits
 from quorate.runtime.files.free_space import free_bytes
@@ -26,6 +26,7 @@ LOG_RESERVE_BYTES = 256 * 1024 * 1024
 """Space that stays free for the log, in addition to the space for a snapshot."""
 _GROWTH_BYTES = 8 * 1024 * 1024
 """The free space is checked whenever the file has grown by this much."""
+_HELPFUL_FRACTION = 16
 
 
 class _File:
@@ -65,7 +66,7 @@ class _File:
             self._file = None
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Block:
     """A part of one client's input.
 
@@ -86,6 +87,22 @@ class _Block:
     is_dropped: bool = False
 
 
+class SpoolHolder(Protocol):
+    """A client with a spool."""
+
+    @property
+    def spooled_bytes(self) -> int: ...
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has stopped both sending and reading."""
+        ...
+
+    def overflow(self) -> None:
+        """Refuses the rest of its pipeline, which empties its spool."""
+        ...
+
+
 class SpoolSpace:
     """The memory and the file of all spools of a node.
 
@@ -96,6 +113,7 @@ class SpoolSpace:
 
     Attributes:
         memory_bytes: the size of the input that is in memory.
+        holders: the clients whose pipelines have not been refused.
         filling: the spools of the clients that do not read.
         unflushed: the spools with input that does not fill a block yet.
     """
@@ -104,6 +122,7 @@ class SpoolSpace:
         self, directory: str, limits: NodeLimits, on_failure: Callable[[StorageError], None]
     ) -> None:
         self.memory_bytes = 0
+        self.holders: set[SpoolHolder] = set()
         self.filling: set[Spool] = set()
         self.unflushed: set[Spool] = set()
         self._waiting: set[Callable[[], None]] = set()
@@ -113,7 +132,9 @@ class SpoolSpace:
         self._thread = DiskThread(asyncio.get_running_loop(), "spool", on_failure=on_failure)
         self._places = 0  # of the file
         self._free_places: list[int] = []
+        self._unplaced: set[_Block] = set()  # in memory only because the file was full
         self._writes = 0
+        self._refuses_from = 0.0
 
     @property
     def has_room(self) -> bool:
@@ -132,6 +153,24 @@ class SpoolSpace:
 
     def stop_waiting(self, wake: Callable[[], None]) -> None:
         self._waiting.discard(wake)
+
+    def choose_refused(self, waiting: SpoolHolder, pause_s: float) -> list[SpoolHolder]:
+        """Returns the clients that lose their pipelines, because one has found no room in time.
+
+        These are all idle ones, unless that would hardly help. Otherwise they are all that hold at
+        least the average: one by one, the last would wait until it times out and sends again. There
+        are none within `pause_s` of the last choice, whose room may be enough.
+        """
+        now = asyncio.get_running_loop().time()
+        if now < self._refuses_from:
+            return []
+        self._refuses_from = now + pause_s
+        holders = [each for each in self.holders if each.spooled_bytes or each is waiting]
+        idle = [each for each in holders if each.is_idle]
+        if sum(each.spooled_bytes for each in idle) > waiting.spooled_bytes // _HELPFUL_FRACTION:
+            return idle
+        average = sum(each.spooled_bytes for each in holders) // len(holders)
+        return [each for each in holders if each.spooled_bytes >= average]
 
     def _make_room(self) -> None:
         if self._waiting and not self._writes:
@@ -152,6 +191,7 @@ class SpoolSpace:
             block.place = self._places
             self._places += 1
         else:
+            self._unplaced.add(block)
             return
         assert block.data is not None
         block.is_busy = True
@@ -170,6 +210,7 @@ class SpoolSpace:
             self.free_memory(block.size)
         else:
             self._free_place(block)
+            self._unplaced.add(block)
         self._make_room()
 
     def load(self, block: _Block, most: int, then: Callable[[bytes], None]) -> None:
@@ -192,9 +233,13 @@ class SpoolSpace:
     def drop(self, block: _Block) -> None:
         """Frees the memory and the place of a block, as soon as the thread is done with it."""
         block.is_dropped = True
+        self._unplaced.discard(block)
         if not block.is_busy:
+            had_place = block.place is not None
             self._free_place(block)
             self.free_memory(0 if block.data is None else block.size)
+            if had_place and self._unplaced:
+                self.store(self._unplaced.pop())
 
     def free_memory(self, size: int) -> None:
         self.memory_bytes -= size
@@ -219,9 +264,13 @@ class Spool:
     Args:
         space: the memory and the file that all spools share.
         on_loaded: called when `take` has data again, after it had none because of the file.
+
+    Attributes:
+        size: how many bytes it holds; read-only.
     """
 
     def __init__(self, space: SpoolSpace, on_loaded: Callable[[], None]) -> None:
+        self.size = 0
         self._space = space
         self._on_loaded = on_loaded
         self._blocks: deque[_Block] = deque()
@@ -233,6 +282,7 @@ class Spool:
 
     def add(self, data: bytes | memoryview) -> None:
         self._space.memory_bytes += len(data)
+        self.size += len(data)
         self._newest += data
         while len(self._newest) >= BLOCK_BYTES:
             self._space.store(self._end_block())
@@ -259,6 +309,7 @@ class Spool:
             return b""
         data = block.data[block.taken : block.taken + most]
         self._remove(len(data))
+        self.size -= len(data)
         return data
 
     def _loaded(self, data: bytes) -> None:
@@ -273,6 +324,7 @@ class Spool:
             self._space.drop(self._blocks.popleft())
 
     def clear(self) -> None:
+        self.size = 0
         while self._blocks:
             self._space.drop(self._blocks.popleft())
         self._space.free_memory(len(self._newest))
