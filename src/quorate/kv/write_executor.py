@@ -345,5 +345,5 @@ class WriteExecutor:
     def _change_subscribers(self, change: SubscriberChange) -> bytes:
         if self._context.level < Since.MESSAGES:
             return MALFORMED_REPLY
-        self._context.steps = change_subscribers(change, self._keyspace)
+        self._context.steps = change_subscribers(change, self._keyspace, self._context.level)
         return OK_REPLY

@@ -38,3 +38,13 @@ def test_undone_changes_leave_no_trace(seed):
             store.undo()
         store.end_recording()
         assert (store.saved(), store.functions) == (twin.saved(), twin.functions)
+
+
+def test_caches_shrink_with_maxmemory():
+    store = ScriptStore()
+    for name in (b"a", b"b", b"c", b"d"):
+        store.add(name, SavedScript(bytes(1_000_000), None, is_loaded=False))
+    for max_memory, kept in ((0, 4), (40_000_000, 4), (1, 3)):
+        store.fit(max_memory)
+        assert store.figures().scripts == kept
+    assert store.use(b"a") is None

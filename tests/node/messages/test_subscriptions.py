@@ -170,11 +170,21 @@ def test_client_beyond_the_limit_of_the_table_is_closed(cluster, call, subscribe
     assert call(admin, "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]
     modest, greedy = subscribe(cluster.leader), cluster.leader.connect()
     *confirmed, error = call(greedy, "SUBSCRIBE", *[b"%d" % n + bytes(100_000) for n in range(22)])
-    assert len(confirmed) == 20
+    assert len(confirmed) == 21  # the last one in the reserve
     assert "exceed maximum allowed memory" in str(error)
     assert greedy.is_closed
     assert not modest.is_closed
     assert call(admin, "PUBSUB", "CHANNELS") == [[b"news"]]
+
+
+def test_client_that_fills_the_table_gives_way_to_one_of_another_node(cluster, call, subscribe):
+    assert call(cluster.leader.connect(), "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]
+    modest, greedy = subscribe(cluster.leader), cluster.leader.connect()
+    call(greedy, "SUBSCRIBE", *[b"%d" % n + bytes(104_500) for n in range(20)])
+    assert not greedy.is_closed
+    newcomer = subscribe(cluster.followers[0], bytes(5_000))
+    assert "exceed maximum allowed memory" in str(*greedy.take_replies())
+    assert [each.is_closed for each in (greedy, modest, newcomer)] == [True, False, False]
 
 
 def test_subscribers_are_listed_and_killed_by_their_type(cluster, call, subscribe):

@@ -21,6 +21,10 @@ MAX_EVALUATED_SCRIPTS: Final = 1_000
 MAX_LOADED_SCRIPTS: Final = 10_000
 MAX_SCRIPTS_BYTES: Final = 16 * 1024 * 1024
 """For each of the two kinds."""
+_LEAST_CACHE_BYTES: Final = 3 * 1024 * 1024
+"""Room for the longest source, and for the scripts of several job libraries."""
+_SCRIPT_BYTES: Final = 400
+"""The memory of a cached script without its source."""
 MAX_FUNCTIONS: Final = 2_000
 MAX_LIBRARIES_BYTES: Final = 8 * 1024 * 1024
 
@@ -62,6 +66,10 @@ class _Cache:
         self._put_last(sha, script)
         self.size += len(script.source)
         while len(self._entries) > self._most or self.size > MAX_SCRIPTS_BYTES:
+            self.discard(next(iter(self._entries)))
+
+    def shrink(self, memory_bytes: int) -> None:
+        while self.size + _SCRIPT_BYTES * len(self._entries) > memory_bytes:
             self.discard(next(iter(self._entries)))
 
     def discard(self, sha: bytes) -> None:
@@ -141,6 +149,12 @@ class ScriptStore:
         for cache in self._caches:
             cache.discard(sha)
         self._caches[script.is_loaded].add(sha, script)
+
+    def fit(self, max_memory: int) -> None:
+        """Evicts scripts until each kind takes at most an eighth of `maxmemory`, if that is set."""
+        if max_memory:
+            for cache in self._caches:
+                cache.shrink(max(_LEAST_CACHE_BYTES, max_memory // 8))
 
     def set_libraries(self, libraries: Iterable[Library]) -> None:
         """Replaces all libraries. Of two with one name, the later one counts.

@@ -12,12 +12,15 @@ import msgspec
 from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.kv.data.keyspace import Keyspace
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 MAX_PATTERN_BYTES: Final = 1024
 """The time to match a channel grows with the product of the two lengths."""
 _MOST_TABLE_BYTES: Final = 256 * 1024 * 1024
 _LEAST_TABLE_BYTES: Final = 4 * 1024 * 1024
+_RESERVE_FRACTION: Final = 4
+"""The table may exceed its limit by this fraction, while nodes close their largest subscribers."""
 _ROW_STEPS: Final = 20
 _ROWS_PER_PAUSE: Final = 256
 _SAVED_BYTES: Final = 64 * 1024
@@ -82,7 +85,7 @@ def max_table_bytes(max_memory: int) -> int:
     return min(_MOST_TABLE_BYTES, max(_LEAST_TABLE_BYTES, max_memory // 4))
 
 
-def change_subscribers(change: SubscriberChange, keyspace: Keyspace) -> int:
+def change_subscribers(change: SubscriberChange, keyspace: Keyspace, level: int) -> int:
     """Applies a write, with pause points; returns its steps."""
     table, node = keyspace.subscribers, change.node
     if isinstance(change, DropSubscribers):
@@ -92,17 +95,21 @@ def change_subscribers(change: SubscriberChange, keyspace: Keyspace) -> int:
         return _ROW_STEPS * (1 + dropped)
     dropped = table.drop(node) if change.replaces else 0
     limit = max_table_bytes(keyspace.max_memory)
+    reserve = limit // _RESERVE_FRACTION if level >= Since.SUBSCRIPTION_RESERVE else 0
     refused: list[bytes] = []
     for number, (topic, count) in enumerate(change.counts.items(), 1):
         growth = row_bytes(topic, count) - row_bytes(topic, table.count(node, topic))
-        if growth > 0 and table.size + growth > limit:
+        if growth > 0 and table.size + growth > limit + reserve:
             refused.append(topic)
         else:
             table.set_count(node, topic, count, index=keyspace.clock.index)
         if number % _ROWS_PER_PAUSE == 0:
             pause_point()
+    exceeded = limit if reserve and table.size > limit else 0
     keyspace.events.add(
-        SubscribersCounted(node, table.since(node), dropped > 0, change.token, frozenset(refused))
+        SubscribersCounted(
+            node, table.since(node), dropped > 0, change.token, frozenset(refused), exceeded
+        )
     )
     return _ROW_STEPS * (1 + dropped + len(change.counts))
 

@@ -96,6 +96,8 @@ def _keep(context: Context, sha: bytes, source: bytes, *, is_loaded: bool) -> Sa
         compile_source(context, source, is_library=False)
     script = SavedScript(source, flags, is_loaded)
     store.add(sha, script)
+    if context.level >= Since.SCRIPT_CACHE_MEMORY:
+        store.fit(context.keyspace.max_memory)
     return script
 
 

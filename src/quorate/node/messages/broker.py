@@ -40,6 +40,8 @@ from quorate.wire.resp_reply import encode_error
 MAX_UNCONFIRMED: Final = 1_000
 """With this many changes under way, the next subscription command of a connection waits."""
 _READ_AHEAD_BYTES: Final = 4_096
+_LARGE_FRACTION: Final = 64
+"""A subscriber with less than this fraction of the cluster's limit is never closed for others."""
 
 NOT_CONFIRMED: Final = encode_error(
     "NOTEXECUTED", "this node cannot confirm a change of subscriptions now: connect again"
@@ -99,6 +101,7 @@ class Broker:
             on_loss=partial(self._close_all, "the cluster may no longer count them"),
         )
         self._reviewed_users = users.users
+        self._evicted: Subscriber | None = None  # the largest whose rows may be leaving
         self._cannot_serve = False
         self._progress_at = -limits.command_timeout_us
 
@@ -168,14 +171,27 @@ class Broker:
         if subscriber.has_ended:
             return
         if is_refused:
-            client = describe_client(subscriber.connection)
-            self._meter.refusals.add(["subscriptions"], command="subscribe", client=client, now=now)
-            self._close(subscriber, now, TABLE_FULL)
+            self._close_for_room(subscriber, now)
         elif change.joins and not subscriber.may_join(change.topic, self._users.users):
             self._close(subscriber, now)
         else:
             subscriber.confirm(change)
             self._count_answer(subscriber, now)
+
+    def _close_for_room(self, subscriber: Subscriber, now: int) -> None:
+        client = describe_client(subscriber.connection)
+        self._meter.refusals.add(["subscriptions"], command="subscribe", client=client, now=now)
+        self._close(subscriber, now, TABLE_FULL)
+        if self._evicted is None or self._evicted.size < subscriber.size:
+            self._evicted = subscriber
+
+    def _evict_largest(self, limit: int, now: int) -> int:
+        """Closes the largest subscriber, unless the rows of an earlier one are still leaving."""
+        if self._subscribers and (self._evicted is None or not self._evicted.topics):
+            largest = max(self._subscribers.values(), key=lambda each: each.size)
+            if largest.size > limit // _LARGE_FRACTION:
+                self._close_for_room(largest, now)
+        return 1
 
     def _pong(self, subscriber: Subscriber, reply: bytes, now: int) -> int:
         if not subscriber.has_ended:
@@ -219,12 +235,14 @@ class Broker:
         self.is_used = True
         if event.node == self._replica.raft.me:
             self._rows.counted(event, now)
-            return
-        self._absent.counted(event)
-        if event.has_dropped and self._delivery.count(SWITCH_TOPIC):
-            message = master_switch(self._overview, event.node)
-            if message is not None:
-                self._delivery.add_message(message)
+        else:
+            self._absent.counted(event)
+            if event.has_dropped and self._delivery.count(SWITCH_TOPIC):
+                message = master_switch(self._overview, event.node)
+                if message is not None:
+                    self._delivery.add_message(message)
+        if event.exceeded_bytes:
+            self._delivery.add_action(partial(self._evict_largest, event.exceeded_bytes))
 
     def machine_replaced(self, now: int) -> None:
         """Closes the subscribers. The new machine's first events report the rows that it has."""
@@ -242,6 +260,7 @@ class Broker:
                 self._audit.append(f"closed the connections of {len(closed)} subscribers: {reason}")
                 self._meter.subscriptions.closed += len(closed)
             self._rows.are_stale = True
+        self._evicted = None
         self._rows.reset()
 
     # ------------------------------------------------------------------ the gateway's turn

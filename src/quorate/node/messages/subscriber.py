@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from quorate.kv.acl.users import ANONYMOUS, User, Users
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.node.connections.connection import Connection
 from quorate.wire.resp_reply import encode_push
 
@@ -17,6 +17,7 @@ class Subscriber:
 
     Attributes:
         topics: its confirmed subscriptions; read-only.
+        size: their computed memory, as if it shared none; read-only.
         unconfirmed: how many confirmations, and answers to `PING`, its connection waits for.
         has_ended: whether it gets nothing more. Its topics stay until the cluster has the counts.
     """
@@ -24,6 +25,7 @@ class Subscriber:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.topics: dict[bytes, None] = {}
+        self.size = 0
         self.unconfirmed = 0
         self.has_ended = False
         self._state = connection.state  # `RESET` gives the connection another one
@@ -32,11 +34,13 @@ class Subscriber:
 
     def add(self, topic: bytes) -> None:
         self.topics[topic] = None
+        self.size += row_bytes(topic, 1)
         self._counts[topic[:1]] += 1
         self._state.is_subscribed = True
 
     def remove(self, topic: bytes) -> None:
         del self.topics[topic]
+        self.size -= row_bytes(topic, 1)
         self._counts[topic[:1]] -= 1
         self._state.is_subscribed = bool(self.topics)
 

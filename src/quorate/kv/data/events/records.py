@@ -80,6 +80,7 @@ class SubscribersCounted(StateChange, frozen=True):
         has_dropped: whether it had rows, and all of them were dropped.
         token: that of the node's `CountSubscribers`; empty for any other cause.
         refused: the topics whose rows did not grow, because the table is full.
+        exceeded_bytes: the table's limit if its reserve is in use; otherwise 0.
     """
 
     node: int
@@ -87,6 +88,7 @@ class SubscribersCounted(StateChange, frozen=True):
     has_dropped: bool = False
     token: bytes = b""
     refused: frozenset[bytes] = frozenset()
+    exceeded_bytes: int = 0
 
 
 class SettingsChanged(StateChange, frozen=True):
