@@ -14,6 +14,9 @@ import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
 
+CLOSING_ACKED = 2**63 - 1
+"""As `Submission.acked`, it excludes every number. From level 8 on it ends a client's session."""
+
 
 class Submission(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1):
     """Writes of one session with consecutive sequence numbers.

@@ -340,6 +340,8 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 self._sessions.limit_replies(self._leveled.dropped_reply)
             if self._level >= Since.OLDEST_WRITES:
                 self._sessions.admit_oldest_writes()
+            if self._level >= Since.SESSION_MEMORY:
+                self._sessions.bound_memory()
 
     def set_time(self, time_ms: int) -> None:
         """Sets the current cluster time, for reads that depend on the time."""
@@ -403,6 +405,6 @@ class ReplicatedState(Generic[QueryT, ResultT]):
                 leveled=self._leveled,
             )
         room_bytes = None if self._leveled is None else self._leveled.stored_reply_bytes
-        if room_bytes is not None:
+        if room_bytes is not None and self._level < Since.SESSION_MEMORY:
             self._sessions.end_abandoned(self._time_ms, room_bytes)
         return self._sessions.open_session(operation, index=index, time_ms=self._time_ms)

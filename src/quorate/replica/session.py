@@ -1,16 +1,28 @@
 """One session: which of its writes were executed, and the replies to them."""
 
+import sys
 from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
 
+from quorate.codec.batch import Outcome, Refusal
 from quorate.replica.machines.state_machine import SECTION_BYTES
 from quorate.replica.settings import SessionLimits
 
 SESSION_BYTES: Final = 32
 REPLY_BYTES: Final = 16
 """Approximate sizes in a snapshot, without the bytes of the replies."""
+REPLY_MEMORY_BYTES: Final = 210
+"""The memory overhead of one stored reply."""
+
+FOLDED: Final = 0
+"""The key in `Session.stored` under which `fold_replies` leaves its record. No write has it."""
+_EXECUTED: Final = 1
+_LEFT_EMPTY: Final = 2
+"""The marks in that record. A command of a batch is empty if its node has refused it."""
+_SLOT_BYTES: Final = 128
+"""The most that a dictionary takes for each item, unless it was larger before."""
 
 
 class Session(msgspec.Struct, array_like=True):
@@ -26,7 +38,7 @@ class Session(msgspec.Struct, array_like=True):
             number can be executed.
         reply_bytes: total length of the replies in `stored`.
         stored: the command's checksum and the reply, by number, of each executed write above
-            `acked`.
+            `acked`; and see `fold_replies`.
     """
 
     id: int
@@ -41,6 +53,16 @@ class Session(msgspec.Struct, array_like=True):
     @property
     def is_ordered(self) -> bool:
         return self.owner > 0
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is a client's session that has executed and acknowledged nothing."""
+        return not (self.stored or self.acked or self.is_ordered)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The computed memory of the stored replies."""
+        return self.reply_bytes + REPLY_MEMORY_BYTES * len(self.stored)
 
     def copy(self) -> "Session":
         """Returns a copy of the session as it is now. It shares the replies, which never change."""
@@ -70,16 +92,47 @@ class Session(msgspec.Struct, array_like=True):
             return
         newly_acked: Iterable[int] = range(self.acked + 1, acked + 1)
         if acked - self.acked > len(self.stored):  # a fence: look only at what is there
-            newly_acked = [seq for seq in self.stored if seq <= acked]
+            newly_acked = [seq for seq in self.stored if FOLDED < seq <= acked]
         for seq in newly_acked:
             stored = self.stored.pop(seq, None)
             if stored is not None:
                 self.reply_bytes -= len(stored[1])
+        if FOLDED in self.stored and self.stored[FOLDED][0] <= acked:
+            self.reply_bytes -= len(self.stored.pop(FOLDED)[1])
+        # A dictionary keeps its size when items are removed: 36 KB after a full window.
+        if not self.stored:
+            self.stored.clear()
+        elif sys.getsizeof(self.stored) > _SLOT_BYTES * (len(self.stored) + 2):
+            self.stored = dict(self.stored.items())
         self.acked = acked
         self.last_seq = max(self.last_seq, acked)
 
+    def fold_replies(self) -> None:
+        """Drops all replies, and keeps only which numbers were executed.
+
+        The record is the highest such number, and two bits for each from there down to `acked`.
+        """
+        earlier_last, earlier = self.stored.pop(FOLDED, (self.acked, b""))
+        last = max([earlier_last, *self.stored])
+        marks = int.from_bytes(earlier, "little") << 2 * (last - earlier_last)
+        for seq, (checksum, _) in self.stored.items():
+            marks |= (_EXECUTED if checksum else _LEFT_EMPTY) << 2 * (last - seq)
+        count = last - self.acked
+        record = (marks & ((1 << 2 * count) - 1)).to_bytes((count + 3) // 4, "little")
+        self.stored, self.reply_bytes = {FOLDED: (last, record)}, len(record)
+
+    def folded_mark(self, seq: int) -> int:
+        """Returns the bits that `fold_replies` has kept of a number above `acked`; 0 if none."""
+        last, record = self.stored[FOLDED]
+        return 0 if seq > last else record[(last - seq) // 4] >> (last - seq) % 4 * 2 & 3
+
+    def folded_outcome(self, seq: int, checksum: int, marker: bytes) -> Outcome:
+        """Answers the repetition of a write whose reply was folded."""
+        is_same = self.folded_mark(seq) == (_EXECUTED if checksum else _LEFT_EMPTY)
+        return marker if is_same else Refusal.MISMATCH
+
     def drop_replies(self, marker: bytes) -> None:
-        """Replaces each reply that is longer than the marker with the marker."""
+        """Replaces each reply that is longer than the marker with the marker; before level 8."""
         for seq, (checksum, reply) in self.stored.items():
             if len(reply) > len(marker):
                 self.stored[seq] = (checksum, marker)

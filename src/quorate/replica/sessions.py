@@ -21,6 +21,7 @@ from weakref import ReferenceType, ref
 import msgspec
 
 from quorate.codec.batch import (
+    CLOSING_ACKED,
     OpenedSession,
     OpenSession,
     Outcome,
@@ -34,13 +35,16 @@ from quorate.codec.errors import DecodeError
 from quorate.replica.failures import MEMORY_RESERVE, ApplyError, Interceptor, Place
 from quorate.replica.machines.state_machine import SECTION_BYTES, LeveledMachine
 from quorate.replica.session import (
+    FOLDED,
     REPLY_BYTES,
+    REPLY_MEMORY_BYTES,
     SESSION_BYTES,
     FrozenSessions,
     Session,
     SessionSection,
 )
 from quorate.replica.settings import SessionLimits
+from quorate.slices import pause_point
 
 FREED_PER_STEP: Final = 100
 """How many sessions are freed at a time when the table is dismantled."""
@@ -51,9 +55,11 @@ EXPIRED_KEPT: Final = 32
 MAX_REPLY_BYTES = 64 * 1024 * 1024
 """From level 2 on, the limit on the total length of the stored replies of all clients."""
 
+UNUSED_PROTECTED_MS: Final = 2_000
+"""From level 8 on, a session without any write is protected only this long."""
 
-_REPLY_MEMORY_BYTES: Final = 210
-"""The memory overhead of one stored reply."""
+_NODE_SHARES: Final = 4
+"""From level 8 on, a node session may store this fraction of what all clients may."""
 _MANY_REPLIES: Final = 16
 
 _MAX_SEQ: Final = 2**63 - 1
@@ -77,6 +83,26 @@ class _EntryCursor:
 
     def place(self, offset: int) -> Place:
         return Place(self.index, self.start + offset + 1)
+
+
+class _LevelRules:
+    """The rules that feature levels have added so far; see the methods that set them."""
+
+    def __init__(self) -> None:
+        self.dropped_reply: bytes | None = None
+        self.admits_oldest = False
+        self.bounds_memory = False
+
+    def max_reply_bytes(
+        self, session: Session, limits: SessionLimits, leveled: LeveledMachine | None
+    ) -> int:
+        """Returns the length of stored replies at which a session's further writes have to wait."""
+        if not session.is_ordered:
+            return limits.reply_bytes
+        if not self.bounds_memory:
+            return limits.ordered_reply_bytes
+        room = _reply_room(leveled) // _NODE_SHARES - REPLY_MEMORY_BYTES * len(session.stored)
+        return min(limits.ordered_reply_bytes, room)
 
 
 class SessionTable:
@@ -106,13 +132,13 @@ class SessionTable:
         self._entry = _EntryCursor()
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
+        self._unused: OrderedDict[int, Session] = OrderedDict()  # some of them, in that order
         self._id_of_owner: dict[int, int] = {}
         self._expired: deque[Session] = deque(maxlen=EXPIRED_KEPT if keeps_expired else 0)
         self._all_live_until_ms = -1  # no session expires up to this time
         self._reply_bytes = 0  # stored in the sessions of clients
         self._replies = 0  # the number of those replies
-        self._dropped_reply: bytes | None = None
-        self._admits_oldest = False
+        self._rules = _LevelRules()
         self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
 
     def __len__(self) -> int:
@@ -125,7 +151,7 @@ class SessionTable:
             dropped: replaces an evicted reply. A repeated write is answered with it, and is not
                 executed again.
         """
-        self._dropped_reply = dropped
+        self._rules.dropped_reply = dropped
 
     def admit_oldest_writes(self) -> None:
         """From now on, executes the write after `acked` even if its session is full of replies.
@@ -133,7 +159,11 @@ class SessionTable:
         The stored replies belong to later writes, which the client cannot acknowledge until this
         one has been answered.
         """
-        self._admits_oldest = True
+        self._rules.admits_oldest = True
+
+    def bound_memory(self) -> None:
+        """Follows `Since.SESSION_MEMORY` from now on. Call `limit_replies` first."""
+        self._rules.bounds_memory = True
 
     def begin_entry(self, index: int) -> None:
         """Records the entry of the next submissions, so that a failed command can be located."""
@@ -161,11 +191,11 @@ class SessionTable:
         return None
 
     def end_abandoned(self, time_ms: int, room_bytes: int) -> None:
-        """Evicts idle sessions with many replies until the overhead of all replies fits.
+        """Evicts idle sessions with many replies until the overhead of all fits; only at level 7.
 
         A client that has exited never acknowledges its last writes.
         """
-        excess = self._replies - room_bytes // _REPLY_MEMORY_BYTES
+        excess = self._replies - room_bytes // REPLY_MEMORY_BYTES
         abandoned: list[Session] = []
         for session in self._sessions.values():
             if excess <= 0 or time_ms - session.last_active_ms <= self._limits.protected_ms:
@@ -209,12 +239,14 @@ class SessionTable:
         elif not self._make_room(time_ms):
             return RefusedSession(Refusal.TOO_MANY_SESSIONS)
         assert not already_opened, "an entry opens at most one session"
-        self._sessions[index] = Session(
+        session = self._sessions[index] = Session(
             id=index,
             owner=request.owner,
             incarnation=request.incarnation,
             last_active_ms=time_ms,
         )
+        if session.is_unused:
+            self._unused[index] = session
         return OpenedSession(index)
 
     def submit(
@@ -257,7 +289,7 @@ class SessionTable:
             self._limits,
             apply,
             before,
-            admits_oldest=self._admits_oldest,
+            rules=self._rules,
             leveled=leveled,
             entry=self._entry,
             interceptor=self.interceptor,
@@ -266,12 +298,50 @@ class SessionTable:
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
             self._replies += len(session.stored) - before_replies
-            if self._dropped_reply is not None:
-                self._drop_excess_replies(self._dropped_reply, leveled)
+            if self._unused.pop(session.id, None) is not None and session.is_unused:
+                self._unused[session.id] = session
+            if not self._rules.bounds_memory:
+                if self._rules.dropped_reply is not None:
+                    self._drop_excess_replies(self._rules.dropped_reply, leveled)
+            elif submission.acked == CLOSING_ACKED:
+                self._end(session)
+            else:
+                self._fold_excess_replies(time_ms, leveled)
         return SubmissionOutcomes(outcomes)
 
+    @property
+    def memory_bytes(self) -> int:
+        """The computed memory of the replies that the sessions of clients store."""
+        return self._reply_bytes + REPLY_MEMORY_BYTES * self._replies
+
+    def _fold_excess_replies(self, time_ms: int, leveled: LeveledMachine | None) -> None:
+        """Drops replies beyond the limit, first where most were left unacknowledged for longest.
+
+        So a client that has just lost one reply finds it again, however many others leave behind.
+        """
+        # Folded records stay. Without room for them, each write would search all sessions.
+        folded_bytes = REPLY_MEMORY_BYTES + (self._limits.window + 3) // 4
+        most = max(_reply_room(leveled), len(self._sessions) * folded_bytes * 5 // 4)
+        if self.memory_bytes <= most:
+            return
+        holders = [
+            session
+            for session in self._sessions.values()
+            if not session.is_ordered and session.memory_bytes > folded_bytes
+        ]
+        holders.sort(key=lambda each: each.memory_bytes * (each.last_active_ms - time_ms))
+        for session in holders:
+            if self.memory_bytes <= most // 8 * 7:
+                return
+            self._keep_for_snapshot(session)
+            self._reply_bytes -= session.reply_bytes
+            self._replies -= len(session.stored) - 1
+            session.fold_replies()
+            self._reply_bytes += session.reply_bytes
+            pause_point()
+
     def _drop_excess_replies(self, marker: bytes, leveled: LeveledMachine | None) -> None:
-        """Drops replies beyond the limit, those of the sessions that were idle longest first."""
+        """Before level 8, drops replies beyond the limit, first those that were idle longest."""
         most = MAX_REPLY_BYTES
         share = None if leveled is None else leveled.stored_reply_bytes
         if share is not None:
@@ -338,11 +408,14 @@ class SessionTable:
                 self._sessions[session.id].stored.update(session.stored)
                 continue
             self._sessions[session.id] = session
+            if session.is_unused:
+                self._unused[session.id] = session
             if session.is_ordered:
                 self._id_of_owner[session.owner] = session.id
 
     def dismantle(self) -> Iterator[None]:
         """Frees the sessions, `FREED_PER_STEP` at a time. This table is unusable afterwards."""
+        self._unused.clear()
         while self._sessions:
             for _ in range(min(FREED_PER_STEP, len(self._sessions))):
                 self._sessions.popitem()
@@ -394,6 +467,7 @@ class SessionTable:
 
     def _end(self, session: Session) -> None:
         del self._sessions[session.id]
+        self._unused.pop(session.id, None)
         if session.is_ordered:
             del self._id_of_owner[session.owner]
         else:
@@ -406,9 +480,19 @@ class SessionTable:
             return True
         longest_idle = next(s for s in self._sessions.values() if not s.is_ordered)
         if time_ms - longest_idle.last_active_ms <= self._limits.protected_ms:
-            return False
+            if not (self._rules.bounds_memory and self._unused):
+                return False
+            longest_idle = next(iter(self._unused.values()))
+            if time_ms - longest_idle.last_active_ms <= UNUSED_PROTECTED_MS:
+                return False
         self._end(longest_idle)
         return True
+
+
+def _reply_room(leveled: LeveledMachine | None) -> int:
+    """Returns the memory that the stored replies of all clients may take, from level 8 on."""
+    share = None if leveled is None else leveled.stored_reply_bytes
+    return MAX_REPLY_BYTES if share is None else min(MAX_REPLY_BYTES, share)
 
 
 def _snapshot_bytes(session: Session) -> int:
@@ -424,7 +508,7 @@ def _execute(
     apply: Callable[[bytes], bytes],
     before: Callable[[int], None] | None,
     *,
-    admits_oldest: bool,
+    rules: _LevelRules,
     leveled: LeveledMachine | None,
     entry: _EntryCursor,
     interceptor: Interceptor | None,
@@ -435,7 +519,8 @@ def _execute(
     ordered = session.is_ordered
     window = limits.ordered_window if ordered else limits.window
     last_in_window = min(acked + window, _MAX_SEQ)
-    max_reply_bytes = limits.ordered_reply_bytes if ordered else limits.reply_bytes
+    max_reply_bytes = rules.max_reply_bytes(session, limits, leveled)
+    has_folded = FOLDED in stored
     outcomes: list[Outcome] = []
     outcome: Outcome
     for seq, command in enumerate(commands, first_seq):
@@ -446,9 +531,12 @@ def _execute(
         elif seq in stored:
             checksum, reply = stored[seq]
             outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
+        elif has_folded and session.folded_mark(seq):
+            assert rules.dropped_reply is not None
+            outcome = session.folded_outcome(seq, crc32c(command), rules.dropped_reply)
         elif ordered and seq != last_seq + 1:
             outcome = Refusal.OUT_OF_ORDER
-        elif reply_bytes >= max_reply_bytes and not (admits_oldest and seq == acked + 1):
+        elif reply_bytes >= max_reply_bytes and not (rules.admits_oldest and seq == acked + 1):
             outcome = Refusal.BEYOND_WINDOW
         elif leveled is not None and leveled.is_entry_spent:
             outcome = Refusal.POSTPONED

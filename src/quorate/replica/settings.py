@@ -23,11 +23,13 @@ class SessionLimits(msgspec.Struct, frozen=True, array_like=True, gc=False):
         reply_bytes: stored replies of a client's session; the last reply may exceed it. At the
             limit, new writes get `WINDOW`.
         ordered_window: like `window`, for a node session, which serves thousands of connections.
-        ordered_reply_bytes: like `reply_bytes`, for a node session.
+        ordered_reply_bytes: like `reply_bytes`, for a node session; at most a quarter of the memory
+            for the replies of all clients.
         client_sessions: number of client sessions. At the limit, a new one evicts the session that
             has been idle longest.
-        protected_ms: a session that was active within this time is not evicted for a new one. If
-            all sessions are protected, the new one gets `TOOMANYSESSIONS`.
+        protected_ms: a session that was active within this time is not evicted for a new one; 2 s
+            if it has had no write. If all sessions are protected, the new one gets
+            `TOOMANYSESSIONS`.
         ttl_ms: a session that is idle for longer expires, and its writes get `SESSIONEXPIRED`.
     """
 

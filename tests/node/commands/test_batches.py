@@ -5,7 +5,7 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.client.core.pipelines.runs import MAX_BATCH_SCRIPTS
 from quorate.replica import sessions
-from quorate.wire.announcement import Levels
+from quorate.wire.announcement import LEVELS, Levels
 
 
 class Batcher:
@@ -40,6 +40,22 @@ def test_repeated_batch_gets_the_same_replies(cluster):
         assert one.batch(1, *lines) == [8, 1, b"1", "ERR", "ERR", "ERR", "ERR", "WRONGTYPE", 2]
 
 
+@pytest.mark.parametrize(
+    ("levels", "refusal"), [(Levels(1, 7), "STALE"), (LEVELS, "SESSIONEXPIRED")]
+)
+def test_closed_session_executes_no_late_copy(levels, refusal):
+    cluster = Cluster(3, levels=levels)
+    cluster.run_until_led()
+    cluster.run(SECOND)
+    one = Batcher(cluster)
+    assert one.call(f"QUORATE.CLOSE {one.session} 8") == b"OK"  # not its token
+    assert one.batch(1, "INCR n") == [1, 1]
+    for _ in range(2):
+        assert one.call(f"QUORATE.CLOSE {one.session} 7") == b"OK"
+    assert [one.batch(seq, "INCR n") for seq in (1, 2)] == [refusal] * 2
+    assert one.call("GET n") == b"1"
+
+
 def test_later_batch_fences_earlier_ones(cluster):
     one = Batcher(cluster)
     assert one.batch(3, "INCR n") == [1, 1]
@@ -66,11 +82,15 @@ def test_only_quick_scripts_share_an_entry(cluster):
 
 
 @pytest.mark.interpreted
-def test_dropped_reply_is_an_error_of_the_batch(cluster, monkeypatch):
+@pytest.mark.parametrize(("levels", "again"), [(Levels(1, 7), [1, 9001]), (LEVELS, "EXECUTED")])
+def test_dropped_reply_is_an_error_of_the_batch(levels, again, monkeypatch):
+    cluster = Cluster(3, levels=levels)
+    cluster.run_until_led()
+    cluster.run(SECOND)
     monkeypatch.setattr(sessions, "MAX_REPLY_BYTES", 100)
     one = Batcher(cluster)
-    assert one.batch(1, "SETRANGE k 200 x", "GETDEL k")[0] == 2
-    assert one.batch(1, "SETRANGE k 200 x", "GETDEL k") == [1, 201]
+    assert one.batch(1, "SETRANGE k 9000 x", "GETDEL k")[0] == 2
+    assert one.batch(1, "SETRANGE k 9000 x", "GETDEL k") == again
     assert one.batch(2, "GETDEL k") == "EXECUTED"
 
 

@@ -129,7 +129,7 @@ def import_(
     target = Target(servers, access)
     live = None
     with contextlib.ExitStack() as stack:
-        stack.callback(target.close)
+        stack.callback(target.finish)
         stack.callback(console.erase_progress)
         try:
             if server is None:

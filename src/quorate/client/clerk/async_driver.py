@@ -5,7 +5,9 @@ core when it is due, and returns each outcome to its caller.
 """
 
 import asyncio
+import os
 import random
+from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.client.connection.access import Access, tls_problem
@@ -14,7 +16,7 @@ from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.deadlines import deadline_after
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.ready import Connect
-from quorate.client.core.clerk.requests import Ticket
+from quorate.client.core.clerk.requests import Arguments, Ticket
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.notices import log_outages, outages_at
@@ -29,6 +31,7 @@ class AsyncDriver:
 
     def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
         self._tls = access.tls
+        self._process = 0  # of the first call
         self.outages = outages_at(servers)
         self.core = ClerkCore(servers, random.Random(), settings, access.login, self.outages)
         self._connect_timeout_s = settings.connect_timeout_us / 1_000_000
@@ -58,8 +61,13 @@ class AsyncDriver:
             raise result
         return result
 
-    async def close(self) -> None:
+    async def close(self, final_requests: Sequence[Arguments] = ()) -> None:
         loop = self.running_loop()
+        if self._process == os.getpid():  # after a fork, the sessions belong to the parent
+            for number, requests in self.core.final_requests(final_requests).items():
+                connection = self._connections.pop(number)
+                connection.close_after(encode_commands(requests))
+                self._track_closing(connection.closed)
         self.core.close(loop_time_us(loop))
         self._turn(loop)
         if self._timer is not None:
@@ -92,7 +100,7 @@ class AsyncDriver:
         """Returns the running loop; raises `RuntimeError` if the first call had another."""
         loop = asyncio.get_running_loop()
         if self._loop is None:
-            self._loop = loop
+            self._loop, self._process = loop, os.getpid()
         elif self._loop is not loop:
             raise RuntimeError("an AsyncClerk belongs to the event loop of its first call")
         return loop

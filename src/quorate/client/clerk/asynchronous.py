@@ -132,9 +132,12 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         return AsyncElection(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
 
     async def close(self) -> None:
-        """Releases all locks and disconnects. Calls in progress end as if they had timed out."""
+        """Releases all locks and sessions, and disconnects.
+
+        Calls in progress end as if they had timed out.
+        """
         await self._waiting.close()  # first: a consumer learns from it why its transaction fails
-        await self._driver.close()
+        await self._driver.close(self._waiting.close_sessions())
         await self._keeper.close()
 
     async def __aenter__(self) -> Self:

@@ -140,10 +140,13 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         return Election(lock_terms(name, 1, ttl), self._keeper, self._driver, self._waiting)
 
     def close(self) -> None:
-        """Releases all locks and disconnects. Waits for another thread's call without `wait`."""
+        """Releases all locks and sessions, and disconnects.
+
+        It waits for another thread's call without `wait`.
+        """
         self._keeper.close()
         self._waiting.close()
-        self._driver.close()
+        self._driver.close(self._waiting.close_sessions())
 
     def __enter__(self) -> Self:
         return self

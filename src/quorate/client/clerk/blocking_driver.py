@@ -13,6 +13,7 @@ import socket
 import ssl
 import threading
 import time
+from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.client.connection.access import Access, tls_problem
@@ -21,7 +22,7 @@ from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.ready import CallOutcome, ClerkReady, Connect
-from quorate.client.core.clerk.requests import Ticket
+from quorate.client.core.clerk.requests import Arguments, Ticket
 from quorate.client.core.errors import ClerkError, NotExecutedError
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.notices import log_outages, outages_at
@@ -76,12 +77,15 @@ class BlockingDriver:
             raise result
         return result
 
-    def close(self) -> None:
+    def close(self, final_requests: Sequence[Arguments] = ()) -> None:
         if os.getpid() != self._process:
             return  # the connection belongs to the parent, whose thread may have held the lock
         try:
             self._lock.acquire()
             self._is_closed = True
+            if not self._is_in_call:  # an interrupted call may have sent half a request
+                for number, requests in self.core.final_requests(final_requests).items():
+                    self._connections.close_after(number, requests)
             self._connections.close()
         finally:
             self._release()
@@ -258,6 +262,10 @@ class _Connections:
         """Ends all connections and attempts."""
         for number in (*self._attempts, *self._connections):
             self._close(number)
+
+    def close_after(self, number: int, requests: list[Arguments]) -> None:
+        if number in self._connections:
+            self._connections.pop(number).close_after(requests)
 
     def _close(self, number: int) -> None:
         if number in self._attempts:

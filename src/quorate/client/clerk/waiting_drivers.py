@@ -62,6 +62,10 @@ class _WaitingDriver(Generic[Link]):
     def is_closed(self) -> bool:
         return self._is_closed
 
+    def close_sessions(self) -> list[tuple[bytes, ...]]:
+        """Returns the requests that end the sessions of the calls that have returned."""
+        return self._states.close_sessions(monotonic_us())
+
     def _new_link(self) -> Link:
         return self._link_class(self._access, self._settings)
 

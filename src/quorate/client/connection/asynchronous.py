@@ -79,6 +79,13 @@ class AsyncConnection(asyncio.Protocol):
         self._was_aborted = True
         self._close()
 
+    def close_after(self, requests: bytes) -> None:
+        """Sends last requests as far as that needs no waiting, and ends the connection."""
+        self._was_aborted = True
+        self.send(requests)
+        self.pause_reading()
+        asyncio.get_running_loop().call_soon(self._transport.abort)  # uvloop writes after this turn
+
     def _write(self, data: bytes) -> None:
         if not self._transport.is_closing():  # after a reset, uvloop would raise a RuntimeError
             self._transport.write(data)

@@ -54,6 +54,12 @@ class BlockingConnection:
     def close(self) -> None:
         self._socket.close()
 
+    def close_after(self, commands: Iterable[Sequence[bytes]]) -> None:
+        """Sends last commands as far as that needs no waiting, and closes the connection."""
+        with contextlib.closing(self), contextlib.suppress(OSError):
+            self.queue(commands)
+            self.flush()
+
     def interrupt(self) -> None:
         """Makes a method fail that waits in another thread, which `close` alone would not."""
         with contextlib.suppress(OSError):  # the connection has ended already

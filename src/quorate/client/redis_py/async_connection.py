@@ -38,7 +38,7 @@ class AsyncOnceConnection(OnceConnection):
         subscriber, self._subscriber = self._subscriber, None
         if subscriber is not None:
             await subscriber.close()
-        await self._link.close()
+        await self._link.close(self._close_sessions)
 
     async def send_command(self, *arguments: Any, **_: Any) -> None:
         await self.send_packed_command(self.pack_command(*arguments))

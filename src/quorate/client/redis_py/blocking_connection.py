@@ -76,7 +76,7 @@ class BlockingOnceConnection(OnceConnection):
     def disconnect(self, *_: Any, **__: Any) -> None:
         self._is_in_use = False
         self._note_disconnect()
-        self._link.close()
+        self._link.close(self._close_sessions)
         subscriber, self._subscriber = self._subscriber, None
         if subscriber is not None:
             subscriber.close()

@@ -21,6 +21,7 @@ from quorate.client.drivers.notices import log
 from quorate.client.redis_py.errors import for_redis_py
 from quorate.client.redis_py.pools import cluster_of
 from quorate.runtime.clock import monotonic_us
+from quorate.wire.resp_client import encode_commands
 
 _LINK_OPTIONS: dict[str, Any] = {
     "decode_responses": False,
@@ -114,6 +115,10 @@ class OnceConnection:
             self._replies.clear()
             self._state.drop_queue()
         return self._state.call(commands, monotonic_us(), is_linked=is_linked)
+
+    def _close_sessions(self) -> bytes:
+        """Returns the requests that end the idle sessions of this process, which may exit next."""
+        return encode_commands(self._cluster.close_sessions(monotonic_us(), self._state.user))
 
     def _note_disconnect(self) -> None:
         self._was_disconnected = True

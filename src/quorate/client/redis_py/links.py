@@ -1,7 +1,9 @@
 """Links that are ordinary connections of redis-py, with its options for TLS and the login."""
 
 import asyncio
+import contextlib
 import os
+from collections.abc import Callable
 from functools import cache
 from typing import Any, ClassVar
 
@@ -31,10 +33,15 @@ class _RedisPyLink:
         self._options = options
         self._connection: Any = None
         self._process = 0
+        self._answered: Any = None  # the connection, while no call uses it
 
     @property
     def is_open(self) -> bool:
         return self._connection is not None and self._process == os.getpid()
+
+    def _is_idle(self, connection: Any) -> bool:
+        """Whether no call and no other process could take a further reply for its own."""
+        return connection is self._answered and self._process == os.getpid()
 
     def _is_refusal(self, error: Exception) -> bool:
         return is_refusal(error)
@@ -60,15 +67,21 @@ class _RedisPyLink:
 
 
 class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
-    def close(self) -> None:
+    def close(self, final_requests: Callable[[], bytes] = bytes) -> None:
+        """Closes the connection. An idle one first sends the requests, and awaits no reply."""
         connection, self._connection = self._connection, None
         if connection is not None:
+            connected = connection._sock  # noqa: SLF001 - redis-py's methods would connect again
+            if connected and self._is_idle(connection) and (requests := final_requests()):
+                with contextlib.suppress(OSError):
+                    connected.send(requests)
             connection.disconnect()
 
     def _open(self, address: str) -> None:
         self._new_connection(address).connect()
 
     def _exchange(self, commands: list[Words], result: StepResult) -> None:
+        self._answered = None
         connection = self._present_connection()
         if connection.can_read():
             raise redis.ConnectionError("the node has ended the connection")
@@ -85,6 +98,7 @@ class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
             except (AttributeError, ValueError):  # how redis-py meets a `close` in another thread
                 self._present_connection()
                 raise
+        self._answered = connection
 
     def _send(self, commands: list[Words]) -> None:
         connection = self._present_connection()
@@ -118,13 +132,21 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
         self._reader: asyncio.Task[redis.RedisError] | None = None  # from the first `Listen` on
         self._arrived: list[Any] = []
 
-    async def close(self) -> None:
+    async def close(self, final_requests: Callable[[], bytes] = bytes) -> None:
+        """See `BlockingRedisPyLink.close`."""
         connection, self._connection = self._connection, None
         reader, self._reader = self._reader, None
         if reader is not None:
             reader.cancel()
         if connection is not None:
-            await connection.disconnect()
+            writer = connection._writer  # noqa: SLF001 - redis-py's methods would connect again
+            try:
+                if writer and self._is_idle(connection) and (requests := final_requests()):
+                    with contextlib.suppress(RuntimeError):  # its socket or its loop is closed
+                        writer.write(requests)
+                    await asyncio.sleep(0)  # uvloop writes after this turn
+            finally:
+                await connection.disconnect()
         if reader is not None:
             await asyncio.wait([reader])
 
@@ -132,6 +154,7 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
         await self._new_connection(address).connect()
 
     async def _exchange(self, commands: list[Words], result: StepResult) -> None:
+        self._answered = None
         connection = self._present_connection()
         can_read = getattr(connection, "can_read", None) or connection.can_read_destructive
         if await can_read():
@@ -146,6 +169,7 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
             except redis.TimeoutError:
                 if not await self._is_busy(connection):
                     raise
+        self._answered = connection
 
     async def _send(self, commands: list[Words]) -> None:
         packed = [encode_command(*arguments) for arguments in commands]

@@ -27,6 +27,7 @@ from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.replica.outcomes import Completed
+from quorate.wire.resp_reply import OK
 
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
 _OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
@@ -94,6 +95,9 @@ class SessionOperations:
     def completed(self, outcome: Completed, _now: int) -> None:
         """Answers an operation with the result of its submission."""
         pending = self._take(outcome.ticket)
+        if isinstance(pending.operation, Submission) and not pending.operation.commands:
+            self._settle(pending, OK)  # `QUORATE.CLOSE`, also if the session had ended before
+            return
         if pending.has_two_encodings and outcome.result == _MISMATCH:
             # The number is used, so this executes nothing. It can only find the stored reply.
             assert isinstance(pending.operation, Submission)

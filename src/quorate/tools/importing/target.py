@@ -83,6 +83,12 @@ class Target:
             self._connection.close()
             self._connection = None
 
+    def finish(self) -> None:
+        """Ends the session, if there is a connection, and closes that."""
+        if self._connection is not None and self._under_way is None:
+            self._connection.close_after(self._cluster.close_sessions(monotonic_us()))
+        self.close()
+
     def abandon(self) -> None:
         """Cancels a call that was interrupted. The next write fences it in the session."""
         if self._under_way is not None:

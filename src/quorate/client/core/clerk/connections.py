@@ -114,6 +114,10 @@ class ServerConnections:
         return [*self._links, *self._attempts, *self._probes]
 
     @property
+    def current_number(self) -> int | None:
+        return None if self._current is None else self._current.number
+
+    @property
     def current_server(self) -> str | None:
         return None if self._current is None else self._current.server
 

@@ -159,6 +159,20 @@ class ClerkCore:
         if ticket in self._calls:
             self._stop_sending(self._remove(ticket))
 
+    def final_requests(self, others: Sequence[Arguments]) -> dict[int, list[Arguments]]:
+        """Returns the requests that end the sessions, by connection, to send just before closing.
+
+        No reply is awaited and no connection is made for them: a session also expires by itself.
+
+        Args:
+            others: the requests for the sessions of waiting calls.
+        """
+        number, session = self._connections.current_number, self._writes.session
+        requests = [*others]
+        if session is not None and self._generation == self.pin.generation:
+            requests.append((b"QUORATE.CLOSE", b"%d" % session.id))
+        return {number: requests} if number is not None and requests else {}
+
     def close(self, now: int) -> None:
         """Closes the connections, and ends all calls as if their deadlines had come."""
         self._now = now

@@ -68,6 +68,10 @@ class WaitingStates:
         self._reply_timeout_us = settings.reply_timeout_us
         self._rng = rng
 
+    def close_sessions(self, now: int) -> list[tuple[bytes, ...]]:
+        """Returns the requests that end the sessions which no call uses."""
+        return self._cluster.close_sessions(now)
+
     def prepare(
         self, core: ClerkCore, timeout: float | None, idle: ClientState | None = None
     ) -> ClientState:

@@ -62,6 +62,10 @@ class Writes:
         self._resume_at: int | None = None
 
     @property
+    def session(self) -> ClerkSession | None:
+        return self._session
+
+    @property
     def needs_fence(self) -> bool:
         """Whether reads must wait: an abandoned write may still be executed."""
         return self._fence is not None

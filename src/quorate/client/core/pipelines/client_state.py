@@ -79,6 +79,11 @@ class ClientState:
         self._begin(now, is_linked=is_linked)
         return self._call(commands)
 
+    @property
+    def user(self) -> bytes:
+        """The name by which the last node knew this connection."""
+        return self._failover.user
+
     def set_timeout(self, timeout_us: int | None) -> None:
         self._failover.timeout_us = timeout_us
 

@@ -16,6 +16,10 @@ MAX_IDLE_SESSIONS = 10_000
 MAX_IDLE_US = 50_000_000
 """A cluster may end a session that was idle for a minute. Together with a lost reply, that would
 leave the outcome of a write unknown."""
+MAX_CLOSED_AT_ONCE = 256
+"""The requests for so many sessions fit into a socket's buffer, so closing never waits."""
+CLOSING_INTERVAL_US = 10_000_000
+"""A process that closes a client for each task keeps its sessions for this long."""
 
 
 class BatchSession(msgspec.Struct):
@@ -78,6 +82,7 @@ class KnownCluster:
         self.found_at: tuple[str, ...] = ()
         self._idle: dict[bytes, IdleSessions] = {}
         self._process = 0
+        self._closes_from = 0
         self._list = ServerList(given)
 
     def addresses(self) -> tuple[str, ...]:
@@ -106,8 +111,19 @@ class KnownCluster:
         idle = self._idle
         return idle.get(user) or idle.setdefault(user, IdleSessions(maxlen=MAX_IDLE_SESSIONS))
 
+    def close_sessions(self, now: int, user: bytes | None = None) -> list[tuple[bytes, ...]]:
+        """Removes the idle sessions of a user, or of all; returns the requests that end them."""
+        requests: list[tuple[bytes, ...]] = []
+        if now < self._closes_from:
+            return requests
+        for idle in [*self._idle.values()] if user is None else [self.idle_sessions(user)]:
+            while len(requests) < MAX_CLOSED_AT_ONCE and (session := idle.borrow(now)):
+                requests.append((b"QUORATE.CLOSE", b"%d" % session.id, b"%d" % session.token))
+                self._closes_from = now + CLOSING_INTERVAL_US
+        return requests
+
     def enter_process(self, process: int) -> None:
         """Leaves all sessions to the parent after a fork, borrowed ones included."""
         if process != self._process:
             self._idle = {}  # first, because another thread may compare the process meanwhile
-            self._process = process
+            self._process, self._closes_from = process, 0

@@ -12,7 +12,7 @@ error in the reply means that no copy of the command is ever executed.
 
 from typing import Final
 
-from quorate.codec.batch import OpenSession, Submission
+from quorate.codec.batch import CLOSING_ACKED, OpenSession, Submission
 from quorate.kv.acl.users import DEFAULT_ID, User
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, encode_request
@@ -60,6 +60,22 @@ def _is_write(command: Definition) -> bool:
 )
 def open_session(context: NodeContext) -> SessionOperation:
     return SessionOperation(OpenSession(_owner(context.state)))
+
+
+@SESSIONS.command(
+    "QUORATE.CLOSE session [token]",
+    "write",
+    "Ends a session. None of its writes is executed afterwards.",
+    Trait.SHOWN_IF_VALID,
+    is_raw=True,
+)
+def close_session(context: NodeContext) -> SessionOperation:
+    """Before level 8 it only frees the replies, and the session stays until it expires."""
+    _, session, *token = context.arguments
+    if len(token) > 1:
+        raise RefusedError("syntax error")
+    number, owner = parse_number(session, "session", least=1), _owner(context.state, *token)
+    return SessionOperation(Submission(number, CLOSING_ACKED, CLOSING_ACKED, (), owner))
 
 
 def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
