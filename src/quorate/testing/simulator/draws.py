@@ -2,11 +2,13 @@
 
 import random
 
+import msgspec
+
 from quorate.client.core.settings import ClerkSettings
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
-from quorate.replica.settings import NEVER, SessionLimits, SnapshotSettings
+from quorate.replica.settings import LARGE_REPLICA_LIMITS, NEVER, SessionLimits, SnapshotSettings
 from quorate.testing.simulator.run import RunOptions
 from quorate.testing.simulator.settings import ClientSettings, NetworkFaults, ServerSettings
 
@@ -19,6 +21,8 @@ RATES_FOR_EXPIRY = (999, 1000, 1001)
 """The clock rates of runs in which keys and leases have to expire on time."""
 _COORDINATION_SESSIONS = 8
 """One for each Clerk of `--coordination` that writes."""
+_LAG_ELECTION_TIMEOUTS = 4
+"""The limit on lag in runs with lagging lines, so that it fits into a run."""
 
 
 def draw_network_faults(rng: random.Random) -> NetworkFaults:
@@ -53,9 +57,14 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
         max_committed_bytes=rng.choice((1, 1_024, 256 * 1024)),
         max_chunk_bytes=rng.choice((2_000, 20_000, 512 * 1024)),
     )
+    replica = LARGE_REPLICA_LIMITS
+    if options.has_lagging_lines:
+        max_lag_us = _LAG_ELECTION_TIMEOUTS * raft.election_timeout_us
+        replica = msgspec.structs.replace(replica, max_lag_us=max_lag_us)
     return ServerSettings(
         node=NodeSettings(
             raft=raft,
+            replica=replica,
             limits=NodeLimits(
                 command_timeout_us=rng.choice((300_000, 1_000_000, 3_000_000)),
                 own_window=rng.choice((4, 32_768)),

@@ -8,6 +8,9 @@ _OUTAGES_US = (0, 3_000_000, 20_000_000, 60_000_000)
 """The possible lengths of the outage in a run with an upgrade, during which no node can lead."""
 _GOOD_CLOCKS = 0.75
 """The share of runs with locks in which leases must hold. In the others only tokens protect."""
+_LAGGING_LINES = 0.3
+"""The share of runs in which followers lag, of those that are long enough to exceed the bound."""
+_MIN_LAGGING_SECONDS = 10
 _BACKLOGS = 0.5
 """The share of runs with locks in which the cluster is full at times, if it may be."""
 
@@ -76,6 +79,12 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the cluster is full at times, while locks, feeds and a worker go on."""
         is_drawn = random.Random(f"backlog of {self.seed}").random() < _BACKLOGS
         return is_drawn and self.coordination and self.may_fill_memory
+
+    @property
+    def has_lagging_lines(self) -> bool:
+        """Whether followers fall far behind at times, and have to shed their clients."""
+        is_drawn = random.Random(f"lag of {self.seed}").random() < _LAGGING_LINES
+        return is_drawn and self.seconds >= _MIN_LAGGING_SECONDS
 
     @property
     def has_good_clocks(self) -> bool:

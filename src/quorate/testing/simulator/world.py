@@ -15,6 +15,7 @@ from quorate.kv.errors import RefusedError
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.simulator.checks.health import CatchingUp, describe_down, describe_lag
+from quorate.testing.simulator.checks.lag import LagCheck
 from quorate.testing.simulator.checks.memory import check_memory
 from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
@@ -134,6 +135,9 @@ class World:
         self._request_snapshots(every_us=self._rng.choice((0, 0, 500_000, 3 * SECOND_US)))
         self._request_comparisons(random.Random(f"comparisons of {self._options.seed}"))
         self._faults.start(until=self._duration_us)
+        if self._options.has_lagging_lines:
+            self._faults.let_followers_lag()
+            LagCheck(self._cluster, until=self._duration_us).check()
         self._scheduler.run_until(self._duration_us, self._after_event)
         self._faults.heal()
         for client in self._mix.clients.values():

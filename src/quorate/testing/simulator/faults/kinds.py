@@ -15,6 +15,10 @@ from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.workloads.clients import LARGEST_VALUE_BYTES, Client
 
+_STARVATION_US = 4_000_000
+"""A follower starves for this time, which covers a command timeout, and many election timeouts."""
+_STARVING_BYTES_PER_S = (2_000, 10_000, 50_000)
+
 Notify = Callable[[str, Sequence[NodeId], int | None], None]
 """Receives the name of an event, the servers that it affects, and its end if it has a duration."""
 
@@ -240,6 +244,23 @@ class FaultKinds:
         self._network.limit_speed(links, round(LARGEST_VALUE_BYTES * 1_000_000 / largest_us))
         self._scheduler.after(duration, partial(self._network.end_limit, links))
         return bool(links)
+
+    def starve_follower(self) -> bool:
+        """Lets the lines to a follower carry less than is written, for several seconds."""
+        followers = [server for server in self._servers if server not in self._leaders()]
+        if len(followers) < 2:  # the others would be no majority
+            return False
+        server, network = self._rng.choice(followers), self._network
+        links = [(other.id, server.id) for other in self._servers if other is not server]
+        duration = _STARVATION_US + self._rng.randrange(5, 25) * self._election_timeout_us
+        self._report("lagging line", server, lasts_us=duration)
+        if self._rng.random() < 0.5:
+            network.congest(links)
+            self._scheduler.after(duration, partial(network.end_congestion, links))
+        else:
+            network.limit_speed(links, self._rng.choice(_STARVING_BYTES_PER_S))
+            self._scheduler.after(duration, partial(network.end_limit, links))
+        return True
 
     def overtake_former_life(self) -> bool:
         """Restarts a server, so that messages of its former process arrive after newer ones."""

@@ -67,6 +67,10 @@ _OF_LINES = FaultKinds.narrow_lines
 _LINES_SHARE = 0.4
 _LINES_TIMES = 12
 
+_OF_LAG = FaultKinds.starve_follower
+"""Happens once in each `_LAG_PERIOD_US` of the runs with lagging lines."""
+_LAG_PERIOD_US = 60_000_000
+
 _OUTAGE = FaultKinds.end_all_leadership
 """Happens once in some runs with an upgrade."""
 _OUTAGE_BEGINS = (0.4, 0.8)
@@ -74,7 +78,8 @@ _OUTAGE_BEGINS = (0.4, 0.8)
 early enough to see what follows."""
 
 KINDS = tuple(
-    name_of(kind) for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, _OUTAGE)
+    name_of(kind)
+    for kind in (*_USUAL, *_OF_SNAPSHOTS, *_OF_LOST_DISKS, _RARE, _OF_LINES, _OF_LAG, _OUTAGE)
 )
 """The names of all kinds of faults."""
 
@@ -163,6 +168,13 @@ class Faults:
             rng = random.Random(f"outage of {self._options.seed}")
             begins = rng.uniform(*_OUTAGE_BEGINS) * (until - self._options.outage_us)
             self._scheduler.at(round(begins), partial(self._inject, _OUTAGE))
+
+    def let_followers_lag(self) -> None:
+        """Schedules the lines on which a follower falls far behind. Call it after `start`."""
+        rng = random.Random(f"lagging lines of {self._options.seed}")
+        for begin in range(0, self._until, _LAG_PERIOD_US):
+            span = min(_LAG_PERIOD_US, self._until - begin)
+            self._scheduler.at(begin + rng.randint(0, span // 3), partial(self._inject, _OF_LAG))
 
     def after_event(self) -> None:
         """Lets ambushes strike, and schedules the restart of servers that have ended."""

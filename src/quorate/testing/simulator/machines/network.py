@@ -7,7 +7,8 @@ The fault model:
    takes longer.
 2. A link from one server to another can be cut, in that direction only. Messages under way are
    lost, unless the link is restored before they arrive.
-3. The speed of a link can be limited, in bytes per second (`slow_line`).
+3. The speed of a link can be limited, in bytes per second (`slow_line`). A link can also be
+   congested, as by an endless large message: pieces and heartbeats arrive, but no entries.
 4. A client's connection is a stream: bytes arrive in order, sometimes in two pieces, until the
    connection ends. Then each end notices after a while, and data under way is lost.
 """
@@ -20,7 +21,7 @@ from typing import Protocol
 
 from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.configuration import NodeId
-from quorate.raft.messages import PeerMessage
+from quorate.raft.messages import AppendEntries, InstallSnapshot, PeerMessage
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
 from quorate.testing.simulator.machines.slow_line import LineEnd, SlowLine
 from quorate.testing.simulator.settings import NetworkFaults
@@ -88,6 +89,7 @@ class Network:
         self._delays: dict[Link, int] = {}
         self._ends: dict[NodeId, LineEnd] = {}
         self._speeds: dict[Link, int] = {}
+        self._congested: set[Link] = set()
         self._slow_lines: dict[Link, SlowLine] = {}
         self._longest_wait_us = 0
 
@@ -103,6 +105,9 @@ class Network:
         deliver: Callable[[NodeId, PeerMessage], None],
     ) -> None:
         """Sends a message; every copy that arrives is decoded again."""
+        if (sender, to) in self._congested and not self._cuts[sender, to] and _has_data(message):
+            self._scheduler.after(self.latency(), partial(self._ends[to].sign_of_life, sender))
+            return
         if (sender, to) in self._speeds:
             self._send_slowly(sender, to, message, partial(deliver, sender))
             return
@@ -222,6 +227,14 @@ class Network:
             if line is not None:
                 line.end_limit()
 
+    def congest(self, links: Iterable[Link]) -> None:
+        """Lets some links deliver signs of life in place of entries and snapshots."""
+        self._congested.update(links)
+
+    def end_congestion(self, links: Iterable[Link]) -> None:
+        """Undoes `congest`."""
+        self._congested.difference_update(links)
+
     def connection_lost(self, one: NodeId, other: NodeId) -> None:
         """Drops the data on a slow line between two servers."""
         for link in ((one, other), (other, one)):
@@ -233,7 +246,13 @@ class Network:
         """Undoes all faults of links."""
         self._cuts.clear()
         self._delays.clear()
+        self._congested.clear()
         self.end_limit(list(self._speeds))
+
+
+def _has_data(message: PeerMessage) -> bool:
+    has_entries = isinstance(message, AppendEntries) and bool(message.entries)
+    return has_entries or isinstance(message, InstallSnapshot)
 
 
 def links_between(side: set[NodeId], other: set[NodeId]) -> list[Link]:

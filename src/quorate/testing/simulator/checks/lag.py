@@ -1,0 +1,96 @@
+"""Checks that a node which is far behind a majority keeps no clients.
+
+The check compares the true states of the servers, and does not ask a node for its own lag. When a
+serving node falls behind, it gets a client that sends nothing, like a cache or a subscriber. The
+node has to catch up or to close that connection within the bound.
+"""
+
+from typing import Final
+
+from quorate.node.node import Node
+from quorate.node.serving.watch import ELECTION_TIMEOUTS
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.errors import InvariantError
+from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.server import SimulatedServer
+
+_PERIOD_US: Final = 50_000
+_SLACK_US: Final = 400_000
+"""For the periods of the leader's report, the follower's measurement and the two watches."""
+
+
+class _SilentClient:
+    """A connection to a node that has yet to apply the entry `goal`."""
+
+    def __init__(self, driver: MemoryDriver, goal: int, clock_us: int) -> None:
+        self.driver = driver
+        self.goal = goal
+        self.clock_us = clock_us
+        self.waited_us = 0
+        self.is_closed = False
+        self._id = driver.open_connection(self)
+
+    def send_to_client(self, data: bytes) -> None:
+        assert not data, "it has sent no request"
+
+    def close(self) -> None:
+        self.is_closed = True
+        self.driver.close_connection(self._id)
+
+    def close_when_sent(self) -> None:
+        self.close()
+
+
+class LagCheck:
+    """Watches the members of a cluster until a time."""
+
+    def __init__(self, cluster: SimulatedCluster, *, until: int) -> None:
+        self._cluster = cluster
+        self._until = until
+        self._clients: dict[SimulatedServer, _SilentClient] = {}
+        node = cluster.settings.node
+        election_us = ELECTION_TIMEOUTS * node.raft.election_timeout_us
+        # Reports may be late by half the limit. A node that gets none needs a probe to find out.
+        probe_us = election_us + max(node.limits.command_timeout_us, election_us)
+        self._bound_us = node.replica.max_lag_us * 3 // 2 + probe_us + _SLACK_US
+
+    def check(self) -> None:
+        """Checks each server, and schedules the next check. Raises `InvariantError`."""
+        cluster = self._cluster
+        configuration = cluster.invariants.configurations.latest
+        applied = configuration.majority_value(lambda node: _applied(cluster.servers[node].node))
+        goes_on = cluster.now < self._until
+        for server in cluster.in_use:
+            is_member = configuration.member(server.id) is not None
+            has_drawn_limit = server.levels.highest > 1
+            self._check(server, applied if goes_on and is_member and has_drawn_limit else 0)
+        if goes_on:
+            cluster.scheduler.after(_PERIOD_US, self.check)
+
+    def _check(self, server: SimulatedServer, majority_applied: int) -> None:
+        client, driver, now = self._clients.pop(server, None), server.driver, server.clock.now
+        if driver is None:
+            return
+        node = driver.node
+        reached = _applied(node) + node.state.is_entry_open
+        if client is None or client.driver is not driver:
+            if reached < majority_applied and not node.overview.serving.obstacle:
+                self._clients[server] = _SilentClient(driver, majority_applied, now)
+        elif client.is_closed:
+            server.happened["shed clients while behind"] += 1
+        elif not reached < client.goal <= majority_applied:
+            client.close()
+        else:
+            self._clients[server] = client
+            if not (server.is_paused or server.is_behind or node.replica.pace.is_held_up(now)):
+                client.waited_us += min(_PERIOD_US, now - client.clock_us)
+            client.clock_us = now
+            if client.waited_us > self._bound_us:
+                raise InvariantError(
+                    f"node {server.id} keeps its clients, although it lacks entry {client.goal}, "
+                    f"which a majority applied {client.waited_us // 1000} ms ago"
+                )
+
+
+def _applied(node: Node | None) -> int:
+    return 0 if node is None else node.state.last_applied
