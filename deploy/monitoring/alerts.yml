@@ -81,6 +81,22 @@ groups:
           summary: "{{ $labels.instance }}: the node hears a leader, but cannot complete a read, and sends its clients away."
           action: "Check the network from the node to the leader, and that its disk and processor keep up."
 
+      - alert: QuorateFarBehind
+        expr: quorate_finding{name="far-behind"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node is more than 10 s behind what a majority has applied, and sends its clients away."
+          action: "Check its line from the leader, its disk and its processor; it serves again when it has caught up."
+
+      - alert: QuorateLongCommand
+        expr: quorate_finding{name="long-command"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: one command has been running for more than 2 s, and all others wait for it."
+          action: "Wait: it ends at `max-work-ms` at the latest, and a restart would begin a write again."
+
       - alert: QuorateWritesStalled
         expr: quorate_finding{name="writes-stalled"} == 1
         for: 1m

@@ -73,7 +73,8 @@ def explanation(
     lines += [
         f"node {status.id} sends its clients away until it has caught up"
         for status in members
-        if status.obstacle == "unconfirmed" and _can_serve(status)  # else a finding says why
+        if status.obstacle in {"unconfirmed", "behind"}
+        and _can_serve(status)  # else a finding says why
     ]
     lines += [_describe_non_member(status, newest) for status in non_members]
     lines += _unreachable_from_here(newest, errors, running)

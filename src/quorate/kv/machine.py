@@ -20,7 +20,9 @@ from quorate.kv.data.keyspace import (
     LARGEST_VALUE_BYTES,
     Keyspace,
 )
+from quorate.kv.data.script_store import sha_of
 from quorate.kv.data.types.scripts import ScriptFigures
+from quorate.kv.errors import printable
 from quorate.kv.figures import Figures
 from quorate.kv.formats import snapshot as sections
 from quorate.kv.formats.entries import (
@@ -28,15 +30,18 @@ from quorate.kv.formats.entries import (
     LONG_WRITE_BYTES,
     MALFORMED_REPLY,
     OK_REPLY,
+    LoggedCommand,
+    LoggedTransaction,
+    LongTransaction,
 )
 from quorate.kv.formats.short_writes import Put
 from quorate.kv.old_levels import level1
-from quorate.kv.query import Query
+from quorate.kv.query import Query, TransactionQuery
 from quorate.kv.read_executor import ReadExecutor
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.write_executor import WriteExecutor
-from quorate.kv.writes import decode_long_write, decode_write
+from quorate.kv.writes import AnyWrite, decode_long_write, decode_write
 from quorate.moving import Mover
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
@@ -65,6 +70,7 @@ class KeyValueMachine:
         self._user_table = UserTable(self._keyspace.events)
         self._writes = WriteExecutor(self._context, self._user_table)
         self._reads = ReadExecutor(self._context, self._user_table)
+        self._running: AnyWrite | Query | None = None
         self._noted_counts: dict[int, tuple[int, int, int]] = {}
         self._last_figures = ScriptFigures(), 0
         self._note_figures()
@@ -155,13 +161,19 @@ class KeyValueMachine:
             elif keyspace.max_memory:
                 self._writes.position += 1  # the random numbers of levels 5 and 6 depend on it
             return OK_REPLY
-        return self._writes.execute(write, size)
+        self._running = write
+        reply = self._writes.execute(write, size)
+        self._running = None
+        return reply
 
     # ------------------------------------------------------------------ reads
 
     def query(self, query: Query) -> Reply:
         """Executes a read."""
-        return self._reads.execute(query)
+        self._running = query
+        reply = self._reads.execute(query)
+        self._running = None
+        return reply
 
     def set_date(self, date_ms: int) -> None:
         """Sets the present Unix time for reads."""
@@ -178,6 +190,22 @@ class KeyValueMachine:
     def users(self) -> Users:
         """The users as of the last entry."""
         return self._user_table.users
+
+    def describe_running(self) -> str:
+        """Names the command that has paused, with its script and its first key, but no value."""
+        running = self._running
+        if isinstance(running, (LoggedTransaction, LongTransaction, TransactionQuery)):
+            return "a transaction"
+        if not isinstance(running, (LoggedCommand, Query)):
+            return ""
+        arguments = running.arguments
+        name = arguments[0].upper()
+        text, keys = printable(name), arguments[1:2]
+        if name.startswith((b"EVAL", b"FCALL")) and len(arguments) > 2:
+            has_source = name in {b"EVAL", b"EVAL_RO"}
+            text += " " + printable(sha_of(arguments[1]) if has_source else arguments[1])
+            keys = [] if arguments[2] == b"0" else arguments[3:4]
+        return f"{text} {printable(keys[0])!r}" if keys else text
 
     def listen(self) -> None:
         """Keeps events from now on. The first ones report the present users and settings."""

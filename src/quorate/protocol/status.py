@@ -325,8 +325,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
         can_evict: whether `maxmemory-policy` would find keys to evict at that limit.
         is_replaying: whether it has yet to apply entries that its log had at its start.
         clock_ms: its machine's clock, in Unix milliseconds; 0 if unknown.
-        obstacle: why it sends its clients to other nodes: `quarantined`, `removed`, or
-            `unconfirmed` if reads through it time out. Otherwise empty.
+        obstacle: why it sends its clients to other nodes: `quarantined`, `removed`, `unconfirmed`
+            if reads through it time out, or `behind` (see `far_behind_ms`). Otherwise empty.
         comparison: the comparison of its replica with the others; None from an earlier release.
         quarantine: why it serves no data until it is healed; None if it is not quarantined.
         cluster_identity: a random value that distinguishes two clusters with one id. Empty while
@@ -340,6 +340,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
         is_embedded: whether it runs inside a program, and has no keys.
         machine: the class that it replicates; None for any other state machine.
         overruns: the scripts that have a lowered ceiling on their work.
+        running_ms: how long it has been executing its present command; 0 between commands.
+        running_command: the name of that command, its script, and its first key or argument.
+        far_behind_ms: how far it is behind what a majority has applied, if too far; else 0.
     """
 
     id: int
@@ -412,6 +415,9 @@ class NodeStatus(msgspec.Struct, frozen=True):
     snapshot_refusal: str = ""
     machine: MachineStatus | None = None
     overruns: tuple[OverrunStatus, ...] = ()
+    running_ms: int = 0
+    running_command: str = ""
+    far_behind_ms: int = 0
 
 
 class Statistics(msgspec.Struct):

@@ -1,7 +1,9 @@
 """During a long entry, the other clients wait or are told the truth."""
 
 import pytest
-from tests.node.slow_entries import LONG, SlowCluster, outcomes
+from tests.node.slow_entries import LONG, SCRIPT, SlowCluster, outcomes
+
+from quorate.kv.data.script_store import sha_of
 
 INCR = ("INCR", "n")
 
@@ -131,6 +133,16 @@ def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster
     client = cluster.client(server, *[INCR] * count)
     cluster.wait(4.8)
     assert outcomes(client) == ["NOTEXECUTED"] * count
+
+
+def test_finding_says_what_is_running_and_since_when(cluster, server):
+    cluster.stall(4)
+    cluster.wait(3)
+    (finding,) = server.node.status().findings
+    sha = sha_of(SCRIPT.encode()).decode()
+    assert finding.cause.startswith(f"EVAL {sha} 'long' has been running for 3")
+    cluster.wait(1)
+    assert not server.node.status().findings
 
 
 def test_worker_that_leaves_meanwhile_takes_no_job(cluster):

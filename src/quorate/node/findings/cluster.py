@@ -25,6 +25,7 @@ RESTART_S = 15
 """Longer than an election, a restart or the founding of a cluster takes."""
 CATCH_UP_S = 300
 """How long a member may take to install a snapshot and the entries after it."""
+_LONG_COMMAND_MS = 2_000
 _ELECTION_TIMEOUTS = 6
 """Enough for three rounds of an election."""
 _FLAPPING_LOSSES = 5
@@ -98,13 +99,60 @@ def _no_leader(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _reads_stalled(status: NodeStatus) -> Iterator[Occurrence]:
     is_loading = status.snapshot_is_lost or status.snapshot_receiving or status.snapshot_restoring
-    if status.obstacle != "unconfirmed" or status.leader is None or is_loading:
+    if (
+        status.obstacle != "unconfirmed"
+        or status.leader is None
+        or is_loading
+        or status.far_behind_ms
+    ):
         return
     if status.is_replaying or status.last_applied < status.commit_index or not _is_member(status):
         cause = "it does not catch up with the leader, so it sends its clients away"
         yield Occurrence(cause, "catch-up", delay_s=CATCH_UP_S)
     else:
         yield Occurrence("it hears a leader, but no read completes, so it sends its clients away")
+
+
+@CLUSTER.finding(
+    "far-behind",
+    "warning",
+    cause="the node is more than 10 s behind what a majority has applied, and sends its clients "
+    "away",
+    action="check its line from the leader, its disk and its processor; it serves again when it "
+    "has caught up",
+    prevents_serving=True,
+    prevents_failover=True,
+)
+def _far_behind(status: NodeStatus) -> Iterator[Occurrence]:
+    if not status.far_behind_ms or status.leader is None or status.snapshot_is_lost:
+        return
+    if status.snapshot_receiving or status.snapshot_restoring:
+        reason = "it is loading a snapshot"
+    elif status.last_applied < status.commit_index:
+        reason = "it applies entries too slowly"
+    else:
+        reason = "it receives or stores entries too slowly"
+    has_joined = any(each.id == status.id and not each.is_promoting for each in status.members)
+    yield Occurrence(
+        f"it is {format_duration(status.far_behind_ms)} behind the majority, because {reason}, "
+        "and sends its clients away",
+        delay_s=0 if has_joined and not status.is_replaying else CATCH_UP_S,
+    )
+
+
+@CLUSTER.finding(
+    "long-command",
+    "warning",
+    cause="one command has been running for more than 2 s, and all others wait for it",
+    action="wait: it ends at `max-work-ms` at the latest, and a restart would begin a write again",
+)
+def _long_command(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.running_ms >= _LONG_COMMAND_MS:
+        command = status.running_command or "a command"
+        yield Occurrence(
+            f"{command} has been running for {format_duration(status.running_ms)}, and other "
+            "commands wait for it"
+        )
 
 
 @CLUSTER.finding(

@@ -8,6 +8,7 @@ import msgspec
 
 from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.figures import Figures
+from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
 from quorate.node.cluster.comparison.comparer import Comparer
 from quorate.node.cluster.levels import ClusterLevel
@@ -250,6 +251,7 @@ class Overview:
         figures, server = self.figures, self._server
         now, moved_at = info.read_monotonic_us(), self._replica.moved_at
         taking, receiving = taker.snapshot_under_way, raft.receiving
+        jobs, machine = self._replica.jobs, self._replica.state.machine
         return NodeStatus(
             id=raft.me,
             role=raft.role_name,
@@ -333,6 +335,11 @@ class Overview:
             draft=self._level.levels.draft,
             machine=None if self._version is None else self._version.status(),
             overruns=self._overruns(figures, now),
+            running_ms=max(0, now - jobs.began_at) // 1000 if jobs.is_busy else 0,
+            running_command=machine.describe_running()
+            if isinstance(machine, KeyValueMachine)
+            else "",
+            far_behind_ms=self._replica.pace.lag_us // 1000 if self.serving.is_far_behind else 0,
         )
 
     def _overruns(self, figures: Figures, now: int) -> tuple[OverrunStatus, ...]:
