@@ -1,7 +1,7 @@
 """Fills a cluster with jobs, and lets the workers of Celery, RQ and BullMQ empty it.
 
     python -m benchmarks.full_cluster [--maxmemory-mib 8] [--lowered]
-        [--directory build/run/full-cluster] [PROGRAM ...]
+        [--directory build/full-cluster] [PROGRAM ...]
 
 The servers and programs are those of `benchmarks.jobs`. A producer sends jobs until it is refused,
 and keeps trying. Only then do the workers start; with `--lowered`, after `maxmemory` was halved.

@@ -38,7 +38,11 @@ class MemoryPlan:
 
     @property
     def max_memory(self) -> int:
-        """The largest `maxmemory` that is safe for the node, in whole MiB."""
+        """The largest `maxmemory` that is safe for the node, in whole MiB.
+
+        It leaves room for twice the data with its reserve. The second copy is that of a snapshot,
+        or what undo keeps of a script (`Keyspace.check_recording`).
+        """
         return max(self._shared // 5, (self._shared - _AMPLE_BYTES) * 2 // 5) // MIB * MIB
 
     @property

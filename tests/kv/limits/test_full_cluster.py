@@ -6,13 +6,14 @@ used up the memory in which locks worked.
 
 from importlib.resources import files
 from itertools import count
+from string import ascii_letters
 
 import pytest
 from tests.kv.server import Server
 
 from quorate.kv.data.events.records import KeyChanged
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.reserve import LEAST_SHARE_BYTES, POP_CREDIT_MS, reserve_bytes
+from quorate.kv.data.reserve import LEAST_SHARE_BYTES, MAX_PREFIXES, POP_CREDIT_MS, reserve_bytes
 from quorate.protocol.replies import OK, ErrorReply
 
 MIB = 1024 * 1024
@@ -130,10 +131,11 @@ def test_script_with_a_shebang_can_remove(server):
 
 
 def test_worker_loses_no_job_to_a_producer_that_looks_like_a_worker(server):
-    most, numbers = size(server) + reserve_bytes(1), count()
+    most = size(server) + reserve_bytes(1)
+    writes = ([("ZADD", "user:all", 1, n), ("HSET", f"user:{n}", "data", JOB)] for n in count())
     for tag in range(JOBS):
         job = server.write("RPOP", "queue")
-        while server.transact(("HSET", next(numbers), "data", JOB)) != OOM:
+        while server.transact(*next(writes)) != OOM:
             assert size(server) < most
         assert record(server, tag, job) == [1, 1]
         if tag >= 8:
@@ -163,6 +165,13 @@ def test_script_that_exhausts_its_share_stops_no_lock(server):
     while server.write("EVAL", hog, 0, JOB) != OOM:
         assert size(server) < most
     assert takes_lock(server, "report")
+
+
+def test_producer_with_ever_new_prefixes_gets_few_shares(server):
+    before = size(server)
+    for prefix in ascii_letters:
+        server.write("SADD", f"{prefix}:set", bytes(LEAST_SHARE_BYTES // 2))
+    assert size(server) < before + (MAX_PREFIXES + 1) * LEAST_SHARE_BYTES
 
 
 def test_feed_stays_in_the_margin_and_stops_no_lock(server):

@@ -11,6 +11,7 @@ Level 8 fixes the numbers.
 """
 
 from typing import Final
+from zlib import crc32
 
 UNREFUSED: Final = -1
 """The kind of all writes that cannot be refused, although they may add some bytes: `EXPIRE`."""
@@ -18,11 +19,14 @@ LEAST_SHARE_BYTES: Final = 64 * 1024
 """Any kind may owe this much."""
 MAX_KINDS: Final = 64
 """Further kinds share one account."""
+MAX_PREFIXES: Final = 3
+"""Further kinds with the same commands share one account."""
 MAX_KEYS: Final = 64
 """An account remembers the last keys of its writes."""
 POP_CREDIT_MS: Final = 15 * 60_000
 """Longer than the longest command, which may come between a pop and the record of its job."""
 _OTHER_KINDS: Final = -2
+_PREFIX_BITS: Final = 24
 _LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
 _RECORD_BYTES: Final = 4 * 1024
 """What a worker may record about a job, beside two copies of it."""
@@ -34,6 +38,11 @@ SavedReserve = tuple[int, int, list[tuple[int, int, list[int]]]]
 def reserve_bytes(max_memory: int) -> int:
     """Returns the size of the reserve above a limit."""
     return max(_LEAST_RESERVE_BYTES, max_memory // 4)
+
+
+def kind_of_write(commands: bytes, prefix: bytes) -> int:
+    """Returns the kind of the writes with these commands, and this prefix of their first key."""
+    return crc32(commands) << _PREFIX_BITS | crc32(prefix) >> (32 - _PREFIX_BITS)
 
 
 class _Account:
@@ -72,8 +81,12 @@ class Reserve:
         return max(0, LEAST_SHARE_BYTES - debt, min(fair, most_debt - debt))
 
     def _account_of(self, kind: int) -> int:
-        has_own = kind in self._accounts or len(self._accounts) < MAX_KINDS or kind == UNREFUSED
-        return kind if has_own else _OTHER_KINDS
+        accounts, commands = self._accounts, kind >> _PREFIX_BITS
+        if kind in accounts or kind == UNREFUSED:
+            return kind
+        if sum(each >> _PREFIX_BITS == commands for each in accounts) >= MAX_PREFIXES:
+            kind = commands << _PREFIX_BITS
+        return kind if kind in accounts or len(accounts) < MAX_KINDS else _OTHER_KINDS
 
     def lend(self, size: int, kind: int, key_hashes: list[int]) -> None:
         """Adds the growth of a write to the debt of its kind."""

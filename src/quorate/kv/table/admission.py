@@ -7,16 +7,26 @@
 | only keeps *records*: fields, members and leases       | that share, as far as pops earn it  |
 | *produces*: any other                                  | nothing                             |
 
-The *kind* of a write is the set of its commands that write. A script or transaction is judged at
-its end, by its net growth. A single command cannot be undone, so it is judged before it runs.
+The *kind* of a write is the set of its commands that write, and the prefix of its first key. It
+stands for a program, which a connection does not: Celery pops on one and records on another.
+
+A script or transaction is judged at its end, by its net growth. A single command cannot be undone,
+so it is judged before it runs.
 """
 
+import re
 from typing import Final
 from zlib import crc32
 
 from quorate.kv.data.database import Database
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.reserve import LEAST_SHARE_BYTES, MAX_KEYS, UNREFUSED, reserve_bytes
+from quorate.kv.data.reserve import (
+    LEAST_SHARE_BYTES,
+    MAX_KEYS,
+    UNREFUSED,
+    kind_of_write,
+    reserve_bytes,
+)
 from quorate.kv.errors import NoRoomError
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
@@ -35,6 +45,7 @@ _ON_MEMBERS: Final = frozenset(["sadd", "zadd"])
 _ON_COUNTERS: Final = frozenset(["decr", "decrby", "incr", "incrby"])
 _EXPIRIES: Final = frozenset([b"EX", b"EXAT", b"PX", b"PXAT"])
 _CONDITIONS: Final = frozenset([b"IFEQ", b"NX", b"XX"])
+_PREFIX: Final = re.compile(rb"_?[A-Za-z]{1,32}[:._]")
 _MAX_SET_ARGUMENTS: Final = 8
 MAX_SHORT_BYTES: Final = 256
 """A longer string is no record."""
@@ -60,6 +71,7 @@ class Admission:
         self._old_size = keyspace.size
         self.was_full = keyspace.is_full
         self._names: set[str] = set()
+        self._first_key = b""
         self._key_hashes: list[int] = []
         self._adds = self._takes = self._produces = False
         self._logs_event = self._creates_hash = False
@@ -82,6 +94,7 @@ class Admission:
         """
         self._names.add(name)
         key = _key_of(name, arguments)
+        self._first_key = self._first_key or key
         if len(self._key_hashes) < MAX_KEYS:
             self._key_hashes.append(crc32(key))
         if name in _OF_CONSUMERS:
@@ -135,7 +148,9 @@ class Admission:
     def _kind(self) -> int:
         if not self._adds:
             return UNREFUSED
-        return crc32(" ".join(sorted(self._names)).encode(), int(self._takes))
+        commands = f"{self._takes} {' '.join(sorted(self._names))}".encode()
+        prefix = _PREFIX.match(self._first_key)
+        return kind_of_write(commands, b"" if prefix is None else prefix[0])
 
     @property
     def _room_in_margin(self) -> int:
