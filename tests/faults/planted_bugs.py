@@ -35,6 +35,7 @@ from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import CheckFailedError
 from quorate.testing.lab.judgement import Judgement
 from quorate.testing.lab.runner import ClockKind, run_scenario
+from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.run import RunOptions, draw_options
 from quorate.testing.simulator.world import World
@@ -120,6 +121,11 @@ def simulate_redis(seed):
 
 def simulate_slices(seed):
     World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True)).run()
+
+
+def simulate_lag(seed):
+    others = tuple(kind for kind in KINDS if kind != "starve follower")
+    World(RunOptions(seed=seed, seconds=10, tempo=3, without=others)).run()
 
 
 def simulate_swarm(seed):
@@ -451,6 +457,7 @@ def _bugs():
         ("coordination", simulate_coordination, COORDINATION),
         ("redis", simulate_redis, REDIS),
         ("slices", simulate_slices, SLICES),
+        ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("founding", simulate_founding, FOUNDING),
         ("cores", simulate_cores, CORES),

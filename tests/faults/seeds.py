@@ -54,6 +54,7 @@ SEEDS = {
     "cores/truncation_keeps_configuration": 30,
     "TestOvertakenAppends2C/production/late_request_truncates_log": 2,
     "upgrade/keys_expire_by_own_clock": 2,
+    "lag/progress_excuses_any_lag": 10,
     "slices/read_enters_an_open_entry": 2,
     "swarm/snapshot_name_not_synced": 5,
     "queues/element_lost_with_closed_connection": 2,

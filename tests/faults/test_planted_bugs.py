@@ -52,6 +52,7 @@ LONG = {
     "upgrade/times_to_live_start_anew_at_elections",
     "upgrade/time_stands_still_in_elections",
     "slices/read_enters_an_open_entry",
+    "lag/progress_excuses_any_lag",
     "redis/batch_sent_again_with_new_numbers",
 }
 """These run in `make test-long`: they take longer, or other checks find them.

@@ -6,6 +6,7 @@ from quorate.node.requests import session_requests as calls
 from quorate.node.requests.own_session import OwnSession
 from quorate.replica import sessions
 from quorate.replica.outcomes import Completed
+from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads
 from quorate.replica.session import Session
 from quorate.replica.sessions import SessionTable
@@ -169,6 +170,10 @@ def timed_out_write_not_executed(patches):
 def expiry_of_repeated_call_reported(patches):
     """A later submission of the same write may still be executed."""
     patches.setattr(calls, "_OF_ONE_SUBMISSION", ())
+
+
+def progress_excuses_any_lag(patches):
+    patches.setattr(Pace, "_measure_lag", lambda *_: None)
 
 
 def read_overtakes_own_writes(patches):

@@ -105,9 +105,10 @@ class Network:
         deliver: Callable[[NodeId, PeerMessage], None],
     ) -> None:
         """Sends a message; every copy that arrives is decoded again."""
-        if (sender, to) in self._congested and not self._cuts[sender, to] and _has_data(message):
+        if (sender, to) in self._congested and not self._cuts[sender, to]:
             self._scheduler.after(self.latency(), partial(self._ends[to].sign_of_life, sender))
-            return
+            if _has_data(message):
+                return
         if (sender, to) in self._speeds:
             self._send_slowly(sender, to, message, partial(deliver, sender))
             return
