@@ -103,13 +103,12 @@ class BlockingClerkLink(_LinkBase, BlockingLink):
             try:
                 result.replies += map(with_exceptions, connection.replies(1))
             except TimeoutError:
-                if not self._is_busy():
+                if not self._probe(result):
                     raise
             except ValueError:  # another thread has closed the socket
                 raise ConnectionAbortedError(_CLOSED) from None
 
     def _is_busy(self) -> bool:
-        """Asks the silent node on a second connection; see `client.core.clerk.probes`."""
         try:
             with contextlib.closing(self._connect(PROBE_TIMEOUT_S)) as probe:
                 probe.timeout_s = PROBE_TIMEOUT_S
@@ -182,7 +181,7 @@ class AsyncClerkLink(_LinkBase, AsyncLink):
                 await self._await_replies(len(commands), self._reply_timeout_s)
                 break
             except TimeoutError:
-                if not await self._is_busy():
+                if not await self._probe(result):
                     raise
         result.replies += map(with_exceptions, self._arrived)
         self._arrived.clear()

@@ -41,7 +41,9 @@ class AsyncLink(ABC):
             match step:
                 case Exchange(commands):
                     await self._exchange(commands, result)
-                case Listen(commands, timeout_us):
+                case Listen(commands, timeout_us, probes):
+                    if probes:
+                        await self._probe(result)
                     await self._listen(commands, timeout_us, result)
                 case OpenLink(address):
                     await self.close()
@@ -52,6 +54,13 @@ class AsyncLink(ABC):
             result.failure, result.is_refusal = error, self._is_refusal(error)
         result.now = monotonic_us()
         return result
+
+    async def _probe(self, result: StepResult) -> bool:
+        """Returns whether the silent node is only busy, and notes that in the result."""
+        is_busy = await self._is_busy()
+        if is_busy:
+            result.busy_at = monotonic_us()
+        return is_busy
 
     async def _listen(self, commands: list[Words], timeout_us: int, result: StepResult) -> None:
         self.wake.clear()
@@ -87,6 +96,10 @@ class AsyncLink(ABC):
     @abstractmethod
     def _collect(self, replies: list[Any]) -> None:
         """Appends replies and messages that have arrived."""
+
+    @abstractmethod
+    async def _is_busy(self) -> bool:
+        """Asks the silent node on a second connection; see `client.core.clerk.probes`."""
 
     @abstractmethod
     def _is_refusal(self, error: Exception) -> bool: ...

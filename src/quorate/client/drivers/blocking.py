@@ -41,7 +41,9 @@ class BlockingLink(ABC):
             match step:
                 case Exchange(commands):
                     self._exchange(commands, result)
-                case Listen(commands, timeout_us):
+                case Listen(commands, timeout_us, probes):
+                    if probes:
+                        self._probe(result)
                     assert wake is not None
                     self._listen(commands, timeout_us, wake, result)
                 case OpenLink(address):
@@ -53,6 +55,13 @@ class BlockingLink(ABC):
             result.failure, result.is_refusal = error, self._is_refusal(error)
         result.now = monotonic_us()
         return result
+
+    def _probe(self, result: StepResult) -> bool:
+        """Returns whether the silent node is only busy, and notes that in the result."""
+        is_busy = self._is_busy()
+        if is_busy:
+            result.busy_at = monotonic_us()
+        return is_busy
 
     def _listen(
         self, commands: list[Words], timeout_us: int, wake: Doorbell, result: StepResult
@@ -91,6 +100,10 @@ class BlockingLink(ABC):
 
     @abstractmethod
     def _fileno(self) -> int: ...
+
+    @abstractmethod
+    def _is_busy(self) -> bool:
+        """Asks the silent node on a second connection; see `client.core.clerk.probes`."""
 
     @abstractmethod
     def _is_refusal(self, error: Exception) -> bool: ...

@@ -52,10 +52,11 @@ class _RedisPyLink:
         self._connection, self._process = made, os.getpid()
         return made
 
-    def _new_probe(self, silent: Any) -> Any:
+    def _new_probe(self) -> Any:
         """Returns a second connection to the same node; see `client.core.clerk.probes`."""
         timeout_s = min(PROBE_TIMEOUT_S, self._options["socket_timeout"])
         timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), timeout_s)
+        silent = self._present_connection()
         address = {"host": silent.host, "port": silent.port}
         return self._connection_class(**self._options | timeouts | address)
 
@@ -93,7 +94,7 @@ class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
             except redis.ResponseError as error:
                 result.replies.append(error)
             except redis.TimeoutError:
-                if not self._is_busy(connection):
+                if not self._probe(result):
                     raise
             except (AttributeError, ValueError):  # how redis-py meets a `close` in another thread
                 self._present_connection()
@@ -115,8 +116,8 @@ class BlockingRedisPyLink(_RedisPyLink, BlockingLink):
     def _fileno(self) -> int:
         return int(self._present_connection()._sock.fileno())  # noqa: SLF001 - as kombu does
 
-    def _is_busy(self, silent: Any) -> bool:
-        probe = self._new_probe(silent)
+    def _is_busy(self) -> bool:
+        probe = self._new_probe()
         try:
             probe.send_command(*BUSY_QUERY)
             return bool(probe.read_response() == 1)
@@ -167,7 +168,7 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
             except redis.ResponseError as error:
                 result.replies.append(error)
             except redis.TimeoutError:
-                if not await self._is_busy(connection):
+                if not await self._probe(result):
                     raise
         self._answered = connection
 
@@ -199,8 +200,8 @@ class AsyncRedisPyLink(_RedisPyLink, AsyncLink):
                 self._arrived.append(reply)
                 self.wake.set()
 
-    async def _is_busy(self, silent: Any) -> bool:
-        probe = self._new_probe(silent)
+    async def _is_busy(self) -> bool:
+        probe = self._new_probe()
         try:
             await probe.send_command(*BUSY_QUERY)
             return bool(await probe.read_response() == 1)

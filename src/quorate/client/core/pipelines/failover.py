@@ -174,6 +174,8 @@ class Failover:
     def _step(self, step: Step) -> Steps[StepResult]:
         result = yield step
         self.now = result.now
+        if result.busy_at:  # the wait for a long command is no part of an outage
+            self._progress_at = result.busy_at
         return result
 
     def _connect(self) -> Steps[None]:

@@ -23,11 +23,12 @@ class Exchange(msgspec.Struct, frozen=True):
 class Listen(msgspec.Struct, frozen=True):
     """Send these commands, and read what has arrived; if nothing has, wait at most this long.
 
-    Only a subscriber asks for this.
+    Only a subscriber asks for this. With `probes`, first ask the node whether it is only busy.
     """
 
     commands: list[Words]
     timeout_us: int
+    probes: bool = False
 
 
 class Pause(msgspec.Struct, frozen=True):
@@ -43,6 +44,7 @@ class StepResult(msgspec.Struct):
         failure: why the link can no longer be used.
         is_refusal: whether the failure is about a login, a certificate or a setting.
         is_sent: whether a part of the commands may have been sent.
+        busy_at: when the silent node last confirmed that it is only busy; 0 if it has not.
     """
 
     now: int = 0
@@ -50,6 +52,7 @@ class StepResult(msgspec.Struct):
     failure: Exception | None = None
     is_refusal: bool = False
     is_sent: bool = False
+    busy_at: int = 0
 
     @classmethod
     def interrupted(cls, now: int) -> "StepResult":

@@ -5,6 +5,7 @@ between two links, or if the program does not read them. `MessageGap` marks both
 
 A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
 apart, because a node answers a subscriber's `PING` only while it is in touch with a majority.
+A long command delays that answer, so a silent node is probed before it is replaced.
 """
 
 from collections import deque
@@ -147,17 +148,17 @@ class SubscriberState:
                 failover.note_progress()
             left_us = silent_since - failover.now
             left_us += REPLY_TIMEOUT_US if self._sent else PING_INTERVAL_US
-            if left_us <= 0:
-                return "the node does not answer"
-            result = yield Listen(commands, left_us)
+            result = yield Listen(commands, max(0, left_us), probes=left_us <= 0)
             failover.now = result.now
             for reply in result.replies:
                 if _is_outage(reply):
                     return reply
                 self._handle(reply)
-            if result.replies:
+            if result.replies or result.busy_at:
                 silent_since = result.now
                 failover.note_progress()
+            elif left_us <= 0:
+                return "the node does not answer"
             if result.failure is not None:
                 return result.failure
 
