@@ -56,6 +56,8 @@ _HELPERS: Final[dict[bytes, Callable[..., object]]] = {
 }
 
 _MAX_CACHED_STEPS: Final = 4_000_000
+_MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
+"""Of sources. Long strings and comments take few steps, and would outlive their evicted scripts."""
 _FREE_COMPILE_STEPS: Final = 200_000
 _UNTIDY_STEPS: Final = 200_000
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
@@ -92,7 +94,7 @@ class Runtime:
         self._table = self._lua.table_from
         self._counts_memory = rules.counts_memory
         self._cache: dict[tuple[bytes, bool], Compiled] = {}
-        self._cached_steps = 0
+        self._cached_steps = self._cached_bytes = 0
         self._runs = 0  # short ones in a row
         self._strings = SimilarStrings(
             counts_huge=rules.counts_memory, prices_prefixes=rules.prices_prefixes
@@ -163,8 +165,13 @@ class Runtime:
             raise RefusedError(f"Error compiling {subject}: {as_line(problem)}")
         steps += (len(source) - len(text)) // BYTES_PER_UNIT
         self._cached_steps += steps
-        while self._cached_steps > _MAX_CACHED_STEPS and self._cache:
-            self._cached_steps -= self._cache.pop(next(iter(self._cache))).steps
+        self._cached_bytes += len(source)
+        while self._cache and (
+            self._cached_steps > _MAX_CACHED_STEPS or self._cached_bytes > _MAX_CACHED_BYTES
+        ):
+            oldest = next(iter(self._cache))
+            self._cached_steps -= self._cache.pop(oldest).steps
+            self._cached_bytes -= len(oldest[0])
         compiled = self._cache[source, is_library] = Compiled(body, steps, longest_code)
         return compiled
 
