@@ -182,3 +182,16 @@ def test_similar_strings_take_linear_work_one_at_a_time():
 def test_similar_strings_cost_what_they_have_in_common():
     script = "redis.call('LRANGE', 'jobs', 0, -1)"
     assert similar_jobs_ms(script, 1_000) > 3 * similar_jobs_ms(script, 1_000, number_at=10)
+
+
+def test_similar_strings_that_a_script_gathers_stay_counted():
+    script = "local all = {} for n = 1, 2000 do all[n] = redis.call('LPOP', 'jobs') end"
+    at_once = similar_jobs_ms("redis.call('LRANGE', 'jobs', 0, -1)", 2_000)
+    assert 0.7 < similar_jobs_ms(script, 2_000) / at_once < 2
+
+
+def test_early_collections_leave_weak_tables_alone():
+    script = """local weak = setmetatable({}, {__mode = 'v'})
+        while redis.call('LPOP', 'jobs') do table.insert(weak, {}) end
+        for n = 1, 1000 do assert(weak[n]) end"""
+    assert similar_jobs_ms(script, 1_000)

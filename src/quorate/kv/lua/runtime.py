@@ -146,6 +146,8 @@ class Runtime:
             b"add_huge_string": self._strings.add_huge,
             b"note_string": self._strings.note,
             b"compared_units": self._strings.compared_units,
+            b"keep_strings": self._strings.keep,
+            b"forget_new_strings": self._strings.forget_new,
             b"clear_strings": self._strings.clear,
         }
 

@@ -49,10 +49,11 @@ class SimilarStrings:
     def __init__(self, *, counts_huge: bool, prices_prefixes: bool) -> None:
         self._counts_huge = counts_huge
         self._prices_prefixes = prices_prefixes
-        self._compared_units = 0
+        self._compared_units = self._forgotten_units = 0
         self._samples: dict[bytes, bytes] = {}  # one string for each hash that has many
         # By length and hashed bytes. Most strings are alone, and a set would take 200 bytes.
         self._checksums: dict[bytes, int | set[int]] = {}
+        self._kept: dict[bytes, int | set[int]] = {}  # those that the last survey has found
         self._huge_bytes: dict[int, int] = {}
 
     def add(self, text: bytes) -> int:
@@ -62,22 +63,36 @@ class SimilarStrings:
             return 0
         if size > MAX_SAMPLED_BYTES:
             return self.add_huge(size) if self._counts_huge else 0
-        similar = self.note(text)[0]
+        key = _hashed_bytes(text)
+        similar = self._note(key, crc32(text))[0]
+        kept = self._kept.get(key)
+        if isinstance(kept, set):
+            similar += len(kept)
         if similar > _FEW_SIMILAR and self._prices_prefixes:
-            prefix = _common_prefix(text, self._samples.setdefault(_hashed_bytes(text), text))
+            prefix = _common_prefix(text, self._samples.setdefault(key, text))
             comparing = similar * (_PREFIX_PAIR_BYTES + prefix) // _PREFIX_BYTES_PER_UNIT
             self._compared_units += comparing
         else:
             comparing = similar * (_PAIR_BYTES + size) // _COMPARED_BYTES_PER_UNIT
         return _COUNT_UNITS + size // _COUNTED_BYTES_PER_UNIT + comparing
 
-    def compared_units(self) -> int:
-        """Returns the price of comparing many similar strings since the last `clear`."""
-        return self._compared_units
+    def compared_units(self) -> tuple[int, int]:
+        """Returns the price of comparing many strings since `forget_new`, and since `clear`."""
+        return self._compared_units - self._forgotten_units, self._compared_units
+
+    def keep(self) -> None:
+        """Makes the present strings outlast `forget_new`."""
+        self._kept, self._checksums = self._checksums, {}
+
+    def forget_new(self) -> None:
+        self._checksums.clear()
+        self._forgotten_units = self._compared_units
 
     def note(self, text: bytes) -> tuple[int, bool]:
         """Returns how many strings have the hash of this one, and whether it is new."""
-        key, checksum = _hashed_bytes(text), crc32(text)
+        return self._note(_hashed_bytes(text), crc32(text))
+
+    def _note(self, key: bytes, checksum: int) -> tuple[int, bool]:
         similar = self._checksums.get(key)
         if similar is None or similar == checksum:
             self._checksums[key] = checksum
@@ -98,4 +113,5 @@ class SimilarStrings:
         self._huge_bytes.clear()
         self._checksums.clear()
         self._samples.clear()
-        self._compared_units = 0
+        self._kept.clear()
+        self._compared_units = self._forgotten_units = 0

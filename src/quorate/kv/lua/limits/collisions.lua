@@ -1,25 +1,44 @@
 -- Collects garbage early when strings collide in Lua's table of strings, from level 8 on.
 --
 -- Lua compares a new string with all that have its hash, garbage included (`similar_strings.py`).
--- A survey is due once that has cost more than surveys do. So a script that handles similar strings
--- one at a time takes linear time, and one that holds them all pays at most half as much again.
+-- The keys of jobs with a long prefix are such strings. A collection is due once comparing has cost
+-- as much as collecting does.
+--
+-- Only a survey finds out which strings survive, and it takes much longer than the collection. So
+-- in between, new strings are taken for garbage. Weak tables always need a survey, which holds
+-- their entries.
 local sandbox = ...
-local make_room, survey, units_left = sandbox.make_room, sandbox.survey, sandbox.units_left
-local compared_units = sandbox.python.compared_units
+local python, units_left = sandbox.python, sandbox.units_left
+local make_room, survey, set_metatable = sandbox.make_room, sandbox.survey, sandbox.set_metatable
 
-local FIRST_SURVEY_UNITS, COMPARING_PER_SURVEY = 200000, 2
+local LEAST_UNITS, COLLECTIONS_PER_SURVEY, COMPARING_PER_SURVEY = 200000, 8, 4
+
+function sandbox.set_metatable(target, metatable)
+  sandbox.run.may_have_weak_tables = true
+  return set_metatable(target, metatable)
+end
 
 function sandbox.survey(max_bytes)
   local before = units_left()
   local bytes = survey(max_bytes)
   sandbox.run.survey_units = before - units_left()
+  python.keep_strings()
   return bytes
 end
 
 function sandbox.make_room(bytes)
-  local run = sandbox.run
-  if compared_units() > COMPARING_PER_SURVEY * (run.survey_units or FIRST_SURVEY_UNITS) then
-    run.surveyed_bytes = -math.huge
+  local since_collection, since_survey = python.compared_units()
+  if since_collection > LEAST_UNITS then
+    local run = sandbox.run
+    local survey_units = run.survey_units or 0
+    local collection_units = survey_units / COLLECTIONS_PER_SURVEY
+    if since_survey > COMPARING_PER_SURVEY * survey_units then
+      run.surveyed_bytes = -math.huge
+    elseif since_collection > collection_units and not run.may_have_weak_tables then
+      python.forget_new_strings()
+      sandbox.charge_survey(collection_units)
+      sandbox.uncounted(sandbox.collect)
+    end
   end
   make_room(bytes)
 end
