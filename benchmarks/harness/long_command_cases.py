@@ -252,7 +252,7 @@ _LARGE_JOBS = Group(
     [_script("take a large job, as Laravel does", _TAKE_JOB, "queue out")],
 )
 
-_MOVE_DUE_JOBS = """
+MOVE_DUE_JOBS = """
 local due = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', '+inf')
 redis.call('ZREMRANGEBYRANK', KEYS[1], 0, #due - 1)
 for first = 1, #due, 100 do
@@ -290,7 +290,7 @@ _DUE_JOBS = Group(
     "jobs",
     _due_jobs,
     [
-        _script("move due jobs, as Laravel does", _MOVE_DUE_JOBS, "later out notes"),
+        _script("move due jobs, as Laravel does", MOVE_DUE_JOBS, "later out notes"),
         _script("promote due jobs, as BullMQ does", _PROMOTE_JOBS, "delayed out events"),
     ],
 )

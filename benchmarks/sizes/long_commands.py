@@ -212,7 +212,7 @@ def row(case: Case, size: str, usual: Result, large: Result) -> list[str]:
     ]
 
 
-def _print_row(cells: Iterable[str]) -> None:
+def print_row(cells: Iterable[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
 
 
@@ -224,7 +224,7 @@ def main() -> None:
     options = parser.parse_args()
     words = [word.lower() for word in options.words] or [""]
     print("Two figures in a cell are for a tenth of n, and for n.\n")
-    _print_row(_HEADINGS)
+    print_row(_HEADINGS)
     print("|---" * len(_HEADINGS) + "|")
     with tempfile.TemporaryDirectory() as directory:
         for group in GROUPS:
@@ -235,7 +235,7 @@ def main() -> None:
                 for size in (n // 10, n)
             )
             for case, *results in zip(cases, usual, large, strict=True):
-                _print_row(row(case, f"{n:,} {group.unit}", *results))
+                print_row(row(case, f"{n:,} {group.unit}", *results))
 
 
 if __name__ == "__main__":
