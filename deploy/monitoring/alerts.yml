@@ -281,6 +281,14 @@ groups:
           summary: "{{ $labels.instance }}: `maxmemory` is missing or too high, so writes can fill the node's memory and end it."
           action: "Lower it with `CONFIG SET maxmemory`, or give the node more memory."
 
+      - alert: QuorateMemoryLowered
+        expr: quorate_finding{name="memory-lowered"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node's memory was lowered while it ran, so its buffers and its log may not fit."
+          action: "Restart the node, with a lower --memory if it has that option, or give the memory back."
+
       - alert: QuorateNearMaxmemory
         expr: (quorate_finding{name="near-maxmemory"} == 1) or (quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9 unless on (job, instance) quorate_finding)
         for: 5m

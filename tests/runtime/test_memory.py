@@ -14,6 +14,7 @@ V1 = (
     "46 36 0:42 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw"
 )
 V1_FILE = "memory.limit_in_bytes"
+V1_STATISTICS = "rss 5\nhierarchical_memory_limit 700\nhierarchical_memsw_limit 600\ntotal_rss 5"
 
 
 @pytest.mark.parametrize(
@@ -32,6 +33,12 @@ V1_FILE = "memory.limit_in_bytes"
             700,
         ),
         ("4:memory:/docker/a", V1.format(top="/docker/a"), {f"memory/{V1_FILE}": 700}, 700),
+        (
+            "4:memory:/ecs/task/a",
+            V1.format(top="/ecs/task/a"),
+            {f"memory/{V1_FILE}": 2**63, "memory/memory.stat": V1_STATISTICS},
+            700,
+        ),
     ],
 )
 def test_the_lowest_limit_of_a_cgroup_and_its_ancestors(tmp_path, groups, mounts, files, limit):

@@ -245,6 +245,11 @@ class Node:
         self._default_limit.announced(hello.sender, hello.memory_bytes)
         self._compare_clocks(now)
 
+    def memory_changed(self, memory_bytes: int) -> None:
+        """Notes how much memory the process may use from now on."""
+        self.overview.memory_bytes = memory_bytes
+        self._default_limit.announced(self.raft.me, memory_bytes)
+
     def _compare_clocks(self, now: int) -> None:
         self._compared = self.raft.configuration
         self.level.dates.compare(now)

@@ -110,3 +110,5 @@ class Since:
     """The caches of scripts shrink with `maxmemory`."""
     SUBSCRIPTION_RESERVE: Final = 8
     """Subscriptions may exceed their limit while nodes disconnect the largest subscribers."""
+    PURGE_HELP: Final = 8
+    """`MEMORY HELP`, whose reply a script can store, says what `PURGE` does at every level."""

@@ -320,6 +320,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
         draft_level: the feature level that it knows only as a draft; 0 if there is none.
         draft: the number of that draft.
         memory_bytes: the memory that its process may use; 0 if unknown.
+        planned_memory_bytes: the memory that it had at its start, from which its limits follow.
         data_bytes: the computed memory of its data.
         max_memory: the cluster's `maxmemory`; 0 for no limit.
         can_evict: whether `maxmemory-policy` would find keys to evict at that limit.
@@ -397,6 +398,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     draft_level: int = 0
     draft: int = 0
     memory_bytes: int = 0
+    planned_memory_bytes: int = 0
     data_bytes: int = 0
     max_memory: int = 0
     can_evict: bool = False

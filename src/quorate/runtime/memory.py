@@ -1,6 +1,7 @@
 """How much memory this process has, and how much it may use."""
 
 import os
+import re
 import resource
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
@@ -12,6 +13,7 @@ _ROOT = Path("/")
 _MOST_FOR_SYSTEM_BYTES = 1024 * 1024 * 1024
 _LIBRARIES_BYTES = 32 * 1024 * 1024
 """Address space that holds code, and no data."""
+_find_limit = re.compile(r"^(?:hierarchical_memory_limit )?([0-9]+)$", re.MULTILINE).search
 
 
 class Memory(NamedTuple):
@@ -48,11 +50,21 @@ def peak_resident_bytes() -> int:
 
 def find_memory(*, nodes_on_machine: int = 1, nodes_in_cgroup: int = 1) -> Memory:
     """Returns the lowest limit on a node's memory. Nodes that share a limit get equal parts."""
+    cgroup = cgroup_limit()
+    share = None if cgroup is None else cgroup // nodes_in_cgroup
+    return within_cgroup(find_memory_without_cgroup(nodes_on_machine), share)
+
+
+def within_cgroup(memory: Memory, limit: int | None) -> Memory:
+    """Returns the lower of an amount and a result of `cgroup_limit`."""
+    return memory if limit is None else min(memory, Memory(limit, "the limit of its cgroup"))
+
+
+def find_memory_without_cgroup(nodes_on_machine: int) -> Memory:
+    """Returns the lowest limit that the machine and `ulimit` set."""
     machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     machine -= min(machine // 4, _MOST_FOR_SYSTEM_BYTES)
     found = [Memory(machine // nodes_on_machine, "its share of the machine")]
-    if (cgroup := cgroup_limit()) is not None:
-        found.append(Memory(cgroup // nodes_in_cgroup, "the limit of its cgroup"))
     for kind, unusable, source in (
         (resource.RLIMIT_DATA, 0, "`ulimit -d`"),
         (resource.RLIMIT_AS, _LIBRARIES_BYTES, "`ulimit -v`"),
@@ -69,8 +81,8 @@ def cgroup_limit(root: Path = _ROOT) -> int | None:
     Args:
         root: the directory that holds `proc` and `sys`.
     """
-    texts = (_read(path).strip() for path in _limit_files(root))
-    return min((int(text) for text in texts if text.isdecimal()), default=None)
+    found = (_find_limit(_read(path)) for path in _limit_files(root))
+    return min((int(each[1]) for each in found if each), default=None)
 
 
 def _limit_files(root: Path) -> Iterator[Path]:
@@ -85,7 +97,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
                 # Above `memory.high` the kernel throttles a process so hard that it is useless.
                 group, names = groups[""], ["memory.max", "memory.high"]
             case ["cgroup", *_, options] if "memory" in options.split(",") and "memory" in groups:
-                group, names = groups["memory"], ["memory.limit_in_bytes"]
+                # `memory.stat` has the limit of ancestors that are not mounted, as on Amazon ECS.
+                group, names = groups["memory"], ["memory.limit_in_bytes", "memory.stat"]
             case _:
                 continue
         # A container may have only its own part of the hierarchy mounted.

@@ -43,6 +43,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
         exposure: the warning about ports that are open without protection; empty if none is.
         archive: None for no archive.
         memory: how much the process may use; `settings` already fit into it.
+        most_memory: how much it could use if its cgroup had no limit.
         config_file: the file that options were read from; empty if there is none.
         next_start: reads the options again; None if they come from no command line.
         is_embedded: whether the node runs inside a program. Advice then names that one's options.
@@ -66,6 +67,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     exposure: str = ""
     archive: ArchiveSettings | None = None
     memory: Memory = UNKNOWN_MEMORY
+    most_memory: Memory = UNKNOWN_MEMORY
     config_file: str = ""
     next_start: NextStart | None = None
     is_embedded: bool = False

@@ -11,6 +11,7 @@ import msgspec
 
 from quorate.raft.configuration import NodeId
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.runtime.memory import cgroup_limit
 from quorate.storage.disk import Disk
 
 
@@ -27,16 +28,18 @@ def _unchanged(_node: NodeId, address: str) -> str:
 
 
 class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
-    """The disk and the network of a server; by default the real ones.
+    """The disk, the network and the cgroups of a server; by default the real ones.
 
     Attributes:
         open_disk: opens its data directory.
         connect_address: takes a node and the address of one of its peers, `HOST:PORT`. Returns the
             address through which the node reaches that peer.
+        read_cgroup_limit: returns the present limit of its cgroups on memory; None for none.
     """
 
     open_disk: OpenDisk = DirectoryDisk
     connect_address: Callable[[NodeId, str], str] = _unchanged
+    read_cgroup_limit: Callable[[], int | None] = cgroup_limit
 
 
 REAL_ENVIRONMENT = ServerEnvironment()

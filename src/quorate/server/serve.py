@@ -15,9 +15,9 @@ from quorate.server.config import ServerConfig
 from quorate.server.environment import ServerEnvironment
 from quorate.server.life.cycle import LifeCycle
 from quorate.server.process.defragmentation import Defragmenter
+from quorate.server.process.memory_limit import MemoryLimit
 from quorate.server.process.memory_tuning import (
     limited_garbage_collection,
-    reuse_memory_of_large_values,
 )
 from quorate.server.process.open_files import fit_open_files
 from quorate.server.process.signals import handle_signals
@@ -52,6 +52,7 @@ class _Server:
     def __init__(self, config: ServerConfig, environment: ServerEnvironment) -> None:
         self._config = config
         self._life = LifeCycle(config, TABLE, self, environment)
+        self._memory = MemoryLimit(config, environment.read_cgroup_limit)
         own_addresses = (config.client_address, config.peer_address, *config.listen_http)
         self._site = Site(self._life.tls, own_addresses)
 
@@ -65,14 +66,12 @@ class _Server:
 
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
-        config, stop = self._config, self._life.stop
+        stop = self._life.stop
         log_address_advice(running.config, running.node.status())
         asyncio.get_running_loop().set_exception_handler(stop.handle_loop_error)
-        if config.settings.levels.highest > 1:
-            reuse_memory_of_large_values(config.memory.size)
         with (
             limited_garbage_collection(),
-            running_tasks(Defragmenter(running.node).watch()),
+            running_tasks(self._memory.follow(running), Defragmenter(running.node).watch()),
             self._site.serving(running, stop),
         ):
             yield

@@ -1,5 +1,6 @@
 """Findings about memory and the other limits, each from its beginning to its end."""
 
+import sys
 from contextlib import ExitStack
 
 import pytest
@@ -7,6 +8,16 @@ from tests.integration.findings.observer import Observer
 from tests.support.cluster import Cluster
 
 pytestmark = pytest.mark.processes
+
+IN_MADE_UP_CGROUP = """
+import pathlib, sys
+from quorate.cli.main import main
+from quorate.runtime.memory import cgroup_limit
+from quorate.server.environment import ServerEnvironment
+
+root = pathlib.Path(sys.argv.pop(1))
+main(ServerEnvironment(read_cgroup_limit=lambda: cgroup_limit(root)))
+"""
 
 
 @pytest.mark.long
@@ -20,6 +31,27 @@ def test_memory_unprotected(tmp_path):
             assert "run `CONFIG SET maxmemory " in observer.sees("memory-unprotected")
             client.config_set("maxmemory", "20mb")
             assert "nothing is wrong" in observer.sees_end("memory-unprotected")
+
+
+@pytest.mark.long
+def test_limit_of_a_cgroup_above_changes_while_the_node_runs(tmp_path):
+    for folder in ("proc/self", "groups/pod/node"):
+        (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / "proc/self/cgroup").write_text("0::/pod/node\n")
+    (tmp_path / "proc/self/mountinfo").write_text("30 25 0:26 / /groups rw - cgroup2 cgroup2 rw\n")
+    program = (sys.executable, "-c", IN_MADE_UP_CGROUP, str(tmp_path))
+    with Cluster(tmp_path, nodes=1, serve_options=["--memory=1GiB"], program=program) as cluster:
+        cluster.start()
+        observer = Observer.of(cluster, 1)
+        with cluster.redis(1) as client:
+            client.set("key", "value")
+            (tmp_path / "groups/pod/memory.max").write_text(f"{256 << 20}\n")
+            assert "now allows 256 MiB" in observer.sees("memory-lowered")
+            observer.sees("memory-unprotected")
+            assert client.info()["total_system_memory"] == 256 << 20
+            (tmp_path / "groups/pod/memory.max").write_text("max\n")
+            assert "nothing is wrong" in observer.sees_end("memory-lowered")
+            assert client.info()["total_system_memory"] == 1 << 30
 
 
 @pytest.mark.long

@@ -31,7 +31,12 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.files.directory_names import directory_name_problem
-from quorate.runtime.memory import Memory, find_memory
+from quorate.runtime.memory import (
+    Memory,
+    cgroup_limit,
+    find_memory_without_cgroup,
+    within_cgroup,
+)
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.server.archiving.settings import ArchiveSettings
@@ -181,7 +186,8 @@ def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> Ser
     Raises:
         ConfigError: see `server_config`.
     """
-    memory = _memory(options)
+    most = _most_memory(options)
+    memory = within_cgroup(most, cgroup_limit()) if options.memory is None else most
     plan = MemoryPlan(memory.size)
     lowered = {
         name: min(plan.log_bytes, getattr(options, name))
@@ -189,13 +195,15 @@ def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> Ser
         if name not in given
     }
     config = server_config(msgspec.structs.replace(options, **lowered))
-    return msgspec.structs.replace(config, memory=memory, settings=plan.fit(config.settings, given))
+    return msgspec.structs.replace(
+        config, memory=memory, most_memory=most, settings=plan.fit(config.settings, given)
+    )
 
 
-def _memory(options: ServeOptions) -> Memory:
+def _most_memory(options: ServeOptions) -> Memory:
     if options.memory is None:
         here = sum(is_loopback(member.peer_address) for member in parse_members(options.members))
-        return find_memory(nodes_on_machine=max(1, here))
+        return find_memory_without_cgroup(max(1, here))
     if options.memory < LEAST_MEMORY_BYTES:
         raise ConfigError(f"--memory: a node needs at least {LEAST_MEMORY_BYTES // 2**20}MiB")
     return Memory(options.memory, "--memory")

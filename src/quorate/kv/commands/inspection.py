@@ -185,7 +185,11 @@ def malloc_stats(_: Context) -> Reply:
     return "Stats not supported for the current allocator"
 
 
-@_of_all_data("PURGE", "Do nothing: removed data is freed in the background.")
+@_of_all_data(
+    "PURGE",
+    "Begin to return unused memory of this node to the system.",
+    old_summary="Do nothing: removed data is freed in the background.",
+)
 def purge(context: Context) -> Reply:
     context.keyspace.counts.purges += 1
     return OK

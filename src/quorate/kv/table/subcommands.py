@@ -48,6 +48,7 @@ class Subcommand(NamedTuple):
         was_unknown: whether levels before `Since.CORRECTED_REPLIES` answer `UNKNOWN` instead.
         least_length: the minimum number of arguments, including the subcommand's name.
         level: the feature level that adds it, if that is later than its command's.
+        old_summary: what `HELP` shows before `Since.PURGE_HELP`, if that differs.
     """
 
     name: str
@@ -60,6 +61,7 @@ class Subcommand(NamedTuple):
     was_unknown: bool
     least_length: int
     level: int
+    old_summary: str
 
     def takes(self, length: int) -> bool:
         """Whether a call may have this length. The function itself limits optional arguments."""
@@ -100,6 +102,7 @@ class Subcommands(Generic[ResultT]):
         wrong_length: str | None = None,
         was_unknown: bool = False,
         level: int = 1,
+        old_summary: str = "",
     ) -> Callable[[Callable[..., ResultT | Reply]], Callable[..., ResultT | Reply]]:
         """Returns a decorator for a function that gets the context and the further arguments."""
         name = syntax.partition(" ")[0]
@@ -114,6 +117,7 @@ class Subcommands(Generic[ResultT]):
             was_unknown,
             len(_optional_part("", syntax).split()),
             level,
+            old_summary,
         )
 
         def add(run: Callable[..., ResultT | Reply]) -> Callable[..., ResultT | Reply]:
@@ -143,7 +147,8 @@ class Subcommands(Generic[ResultT]):
         lines = [f"{self._command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
         for form in self.forms:
             if form.is_listed and form.level <= context.level:
-                lines += [form.syntax or "(no subcommand)", f"    {form.summary}"]
+                old = form.old_summary if context.level < Since.PURGE_HELP else ""
+                lines += [form.syntax or "(no subcommand)", f"    {old or form.summary}"]
         return [SimpleString(line) for line in lines]
 
     def find(self, given: bytes) -> Subcommand | None:

@@ -175,6 +175,10 @@ class PeerAdmission(Generic[LinkT]):
             if link is not None:
                 self._recheck_link(link, now)
 
+    def memory_changed(self, memory_bytes: int) -> None:
+        """Announces this memory on new links. Only the founders of a cluster act on it."""
+        self._hello = msgspec.structs.replace(self._hello, memory_bytes=memory_bytes)
+
     def level_raised(self, level: int, now: int) -> None:
         """Refuses nodes that do not know this level from now on, and ends their links."""
         levels = msgspec.structs.replace(self._hello.levels, lowest=level)

@@ -38,6 +38,20 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
 
 
 @LIMITS.finding(
+    "memory-lowered",
+    "warning",
+    cause="the node's memory was lowered while it ran, so its buffers and its log may not fit",
+    action="restart the node, with a lower --memory if it has that option, or give the memory back",
+)
+def _memory_lowered(status: NodeStatus) -> Iterator[Occurrence]:
+    if status.planned_memory_bytes > status.memory_bytes * _MEMORY_TOLERANCE:
+        yield Occurrence(
+            f"its limits are made for {status.planned_memory_bytes // MIB} MiB of memory, but its "
+            f"cgroup now allows {status.memory_bytes // MIB} MiB"
+        )
+
+
+@LIMITS.finding(
     "near-maxmemory",
     "warning",
     cause="the data takes more than 90 % of `maxmemory`, and no key can be evicted; above it, "

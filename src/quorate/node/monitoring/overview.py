@@ -147,6 +147,7 @@ class Overview:
         election_timeout_us: int,
     ) -> None:
         self.info = info
+        self.memory_bytes = info.memory_bytes  # follows the limit of the cgroup
         self.comparer = comparer
         self.read_origin = read_origin
         self.stamps = OrderStamps(replica.raft, info)
@@ -317,7 +318,8 @@ class Overview:
             client_sockets=info.client_sockets,
             peer_sockets=info.peer_sockets,
             election_timeout_ms=self.election_timeout_us // 1000,
-            memory_bytes=info.memory_bytes,
+            memory_bytes=self.memory_bytes,
+            planned_memory_bytes=info.memory_bytes,
             data_bytes=figures.data_bytes,
             max_memory=figures.settings.max_memory,
             can_evict=figures.can_evict,

@@ -188,6 +188,10 @@ class PeerLinks:
         self._admission.level_raised(level, monotonic_us())
         self._carry_out_decisions()
 
+    def memory_changed(self, memory_bytes: int) -> None:
+        """Reports a new limit on the process's memory to `PeerAdmission`."""
+        self._admission.memory_changed(memory_bytes)
+
     def log_begun(self) -> None:
         """Reports the node's first entry or snapshot to `PeerAdmission`."""
         self._admission.log_begun()

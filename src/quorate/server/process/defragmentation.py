@@ -32,8 +32,7 @@ _REST_S = 0.004
 _LONGEST_HOLD_S = 0.02
 """Unless memory is scarce, commands wait no longer for a run."""
 _RETURNED_BYTES = 128 * MIB
-_RETURN_PERIOD_S = 0.5
-"""Pages are returned when the data has shrunk by so much, and this often during a run.
+"""Pages are returned during a run, and whenever the content has shrunk by this much.
 
 Returning gigabytes at once would take longer than an election timeout.
 """
@@ -49,12 +48,14 @@ class MemoryUse(NamedTuple):
         startup: what it had before it loaded its data.
         content: the computed size of its data, and the length of its log.
         limit: what it may use; 0 if that is unknown.
+        is_walked: whether a snapshot or a digest is being taken, which keeps deleted data alive.
     """
 
     resident: int
     startup: int
     content: int
     limit: int
+    is_walked: bool = False
 
     @property
     def excess(self) -> int:
@@ -78,7 +79,7 @@ class RunSchedule:
     def __init__(self) -> None:
         self._accepted = 0  # the least excess since the last run
         self._most_content = 0  # since the last run began
-        self._has_helped = False
+        self._may_gain = False
         self._retry_s = PATIENCE_S
         self._needless_at_s = 0.0  # when there last was no reason for a run
 
@@ -88,19 +89,20 @@ class RunSchedule:
         self._most_content = max(self._most_content, use.content)
         waited_s = now_s - self._needless_at_s
         if use.excess > self._accepted + use.tolerance:
-            return use.is_scarce or waited_s >= PATIENCE_S
-        # Deletions during a run, or requests that were in memory, may have spoilt its result.
+            return use.is_scarce or (waited_s >= PATIENCE_S and not use.is_walked)
+        # Deletions during a run, a snapshot, or requests in memory may have spoilt its result.
         has_shrunk = use.content < self._most_content - use.tolerance // 4
-        if use.excess > use.tolerance and (self._has_helped or has_shrunk):
-            return waited_s >= self._retry_s
+        if use.excess > use.tolerance and (self._may_gain or has_shrunk):
+            return waited_s >= self._retry_s and (use.is_scarce or not use.is_walked)
         self._needless_at_s = now_s
         return False
 
     def record_run(self, before: MemoryUse, after: MemoryUse, now_s: float) -> None:
         """Notes a result. Each run that has not helped doubles the time before a further try."""
-        self._has_helped = before.excess - after.excess > after.tolerance // 4
+        has_helped = before.excess - after.excess > after.tolerance // 4
         was_retry = before.excess <= self._accepted + before.tolerance
-        self._retry_s = 2 * self._retry_s if was_retry and not self._has_helped else PATIENCE_S
+        self._retry_s = 2 * self._retry_s if was_retry and not has_helped else PATIENCE_S
+        self._may_gain = has_helped or before.is_walked or after.is_walked
         self._accepted, self._most_content = after.excess, before.content
         self._needless_at_s = now_s
 
@@ -129,28 +131,32 @@ class Defragmenter:
                 schedule.record_run(before, after, time.monotonic())
                 log.debug("defragmented from %s to %s", before, after)
             elif before.content < self._most_content - _RETURNED_BYTES:
-                self._return_pages()
+                self._return_pages_if_due()
+                if not (before.is_walked or self._node.overview.figures.waiting_to_be_freed):
+                    self._most_content = 0
             await asyncio.sleep(_CHECK_PERIOD_S)
 
     def _measure(self) -> MemoryUse:
-        overview = self._node.overview
-        content = overview.figures.data_bytes + self._node.replica.raft_state_bytes
+        overview, replica = self._node.overview, self._node.replica
+        content = overview.figures.data_bytes + replica.raft_state_bytes
         self._most_content = max(self._most_content, content)
-        info = overview.info
-        return MemoryUse(resident_bytes(), info.startup_bytes, content, info.memory_bytes)
+        info, is_walked = overview.info, replica.taker.is_walking or replica.digester.is_walking
+        return MemoryUse(
+            resident_bytes(), info.startup_bytes, content, overview.memory_bytes, is_walked
+        )
 
-    def _return_pages(self) -> None:
-        began_s = time.monotonic()
-        return_free_pages()
-        self._returns_at_s = began_s + max(_RETURN_PERIOD_S, 20 * (time.monotonic() - began_s))
-        self._most_content = 0
+    def _return_pages_if_due(self) -> None:
+        """Returns free pages often, in at most a tenth of the time."""
+        if (began_s := time.monotonic()) >= self._returns_at_s:
+            return_free_pages()
+            self._returns_at_s = began_s + max(_CHECK_PERIOD_S, 10 * (time.monotonic() - began_s))
 
     def _steps(self, *, is_asked: bool) -> Iterator[None]:
-        state, mover = self._node.state, Mover()
-        assert isinstance(state.machine, KeyValueMachine)
-        while state.machine.free():
+        node, machine, mover = self._node, self._node.state.machine, Mover()
+        assert isinstance(machine, KeyValueMachine)
+        while machine.free():
             yield
-        self._return_pages()
+        return_free_pages()
         use = self._measure()
         if use.excess <= use.tolerance // 2 and not is_asked:
             return
@@ -160,7 +166,7 @@ class Defragmenter:
             # The originals that are kept must not end the node.
             self._ceiling = max(use.limit * _FULL_SHARE, resident_bytes() + use.limit // 64)
             self._is_full = False
-            moves = chain(state.machine.move(mover), self._node.raft.move_log(mover))
+            moves = chain(machine.move(mover), node.raft.move_log(mover), node.meter.move(mover))
             while not (self._is_full or self._node.replica.is_restoring):
                 if next(moves, self) is self:
                     break
@@ -168,7 +174,7 @@ class Defragmenter:
             yield from mover.end_round()
         drop_spare_objects()
         yield
-        self._return_pages()
+        return_free_pages()
 
     async def _take_steps(self, steps: Iterator[None]) -> None:
         """Alternates with the node's jobs. If memory is scarce, both get equal time."""
@@ -176,6 +182,7 @@ class Defragmenter:
         while True:
             rested_from_s = time.monotonic()
             await asyncio.sleep(_REST_S)
+            self._return_pages_if_due()
             jobs.are_held = True  # else a busy node might begin the next job at once
             while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
                 await asyncio.sleep(0)
@@ -190,8 +197,6 @@ class Defragmenter:
 
     async def _work(self, steps: Iterator[None], *, until_s: float) -> bool:
         """Takes steps, and lets Raft work between slices. Returns whether there are more."""
-        if time.monotonic() >= self._returns_at_s:
-            self._return_pages()
         slice_ends_s = time.monotonic() + _SLICE_S
         for _ in steps:
             if (now_s := time.monotonic()) >= until_s:

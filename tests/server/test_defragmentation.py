@@ -1,0 +1,91 @@
+"""When a server defragments, and that its process shrinks."""
+
+import pytest
+from tests.support.cluster import Cluster
+from tests.support.eventually import eventually
+
+from quorate.server.process.defragmentation import MemoryUse, RunSchedule
+from quorate.wire.resp_limits import MIB
+
+DAY_S = 86_400
+
+
+def use(resident, content=10, limit=256, *, is_walked=False):
+    return MemoryUse(resident * MIB, 50 * MIB, content * MIB, limit * MIB, is_walked)
+
+
+def futile_runs(use_at, seconds=range(100)):
+    """Returns when runs begin, if none of them frees anything."""
+    schedule, runs = RunSchedule(), []
+    for now_s in seconds:
+        if schedule.check(use_at(now_s), now_s):
+            schedule.record_run(use_at(now_s), use_at(now_s), now_s)
+            runs.append(now_s)
+    return runs
+
+
+@pytest.mark.parametrize(
+    ("steady", "runs"),
+    [
+        (use(75), []),
+        (use(1_500, 1_000, 4_096), []),
+        (use(120), [5]),
+        (use(200), [0]),
+        (use(200, limit=0), [5]),
+        (use(235, 160), [0]),
+    ],
+)
+def test_a_large_excess_gets_one_run_and_at_once_if_memory_is_scarce(steady, runs):
+    assert futile_runs(lambda _: steady) == runs
+
+
+def test_a_short_excess_gets_no_run():
+    assert futile_runs(lambda now_s: use(120 if now_s % 4 else 70)) == []
+
+
+def test_a_further_excess_gets_a_further_run():
+    assert futile_runs(lambda now_s: use(160 if now_s < 3 else 180)) == [0, 3]
+
+
+def test_a_run_follows_a_snapshot_that_kept_deleted_data():
+    assert futile_runs(lambda now_s: use(120, is_walked=now_s < 30)) == [30]
+    assert futile_runs(lambda now_s: use(200, is_walked=now_s < 3)) == [0, 5]
+
+
+def test_futile_runs_become_rare_while_data_comes_and_goes():
+    runs = futile_runs(lambda now_s: use(140, 10 + now_s % 8), range(0, DAY_S, 7))
+    assert len(runs) < 20
+
+
+@pytest.mark.processes
+@pytest.mark.long
+def test_process_follows_the_data_down(tmp_path):
+    """A node of 256 MiB died with 10 MiB of data: each batch left a few records in every pool."""
+    options = ("--memory=256MiB", "--command-timeout-s=60")
+    with Cluster(tmp_path, nodes=1, serve_options=options) as cluster:
+        cluster.start()
+        with cluster.redis(1) as client:
+            for size in (470, 440, 410, 380, 350, 320, 290, 260, 800, 20_000):
+                names = [f"{size}:{n}" for n in range(27 * MIB // (size + 140))]
+                for first in range(0, len(names), 200):
+                    client.mset(dict.fromkeys(names[first : first + 200], bytes(size)))
+                del names[::20]
+                for first in range(0, len(names), 2_000):
+                    client.delete(*names[first : first + 2_000])
+            eventually(lambda: client.info()["mem_fragmentation_ratio"] < 2, "a smaller process")
+            assert client.info()["used_memory_peak"] < 256 * MIB
+
+
+@pytest.mark.processes
+@pytest.mark.long
+def test_purge_returns_an_excess_that_is_tolerated(tmp_path):
+    with Cluster(tmp_path, nodes=1, serve_options=["--memory=4GiB"]) as cluster:
+        cluster.start()
+        with cluster.redis(1) as client:
+            for number in range(100):
+                client.setrange(str(number), MIB, "x")
+            client.delete(*map(str, range(0, 100, 5)))
+            before = client.info()["used_memory_rss"]
+            assert client.memory_purge()
+            eventually(lambda: not client.info()["active_defrag_running"], "the end of the run")
+            assert client.info()["used_memory_rss"] < before - 10 * MIB
