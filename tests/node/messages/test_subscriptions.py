@@ -187,6 +187,19 @@ def test_client_that_fills_the_table_gives_way_to_one_of_another_node(cluster, c
     assert [each.is_closed for each in (greedy, modest, newcomer)] == [True, False, False]
 
 
+def test_flood_of_subscriptions_leaves_the_reserve_to_others(cluster, call):
+    assert call(cluster.leader.connect(), "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]
+    greedy, modest, channel = (
+        cluster.followers[0].connect(),
+        cluster.followers[0].connect(),
+        bytes(30_000),
+    )
+    greedy.send("SUBSCRIBE", *[b"%d" % n + channel for n in range(120)])
+    cluster.collect()
+    assert call(modest, "SUBSCRIBE", channel) == [[b"subscribe", channel, 1]]
+    assert (greedy.is_closed, modest.is_closed) == (True, False)
+
+
 def test_subscribers_are_listed_and_killed_by_their_type(cluster, call, subscribe):
     subscriber, admin = subscribe(cluster.leader), cluster.leader.connect()
     call(subscriber, "PSUBSCRIBE", "a*", "b*")

@@ -6,7 +6,8 @@ none that an earlier process of the node has seen.
 
 Many programs do not wait for the confirmation before they publish on another connection. So a batch
 waits for no earlier one, and goes into the session of the clients' writes, ahead of those of its
-turn.
+turn. Only a full batch holds up the next: a subscriber that exceeds the cluster's limit is then
+closed before it has taken the reserve for others too.
 
 Rows hold absolute numbers. While the node has no subscriber, a write replaces all of its rows: any
 that exist are left from an earlier process, or from subscribers that were closed.
@@ -42,10 +43,13 @@ class _Batch:
         write: None if no count changes.
         slot: gets the outcome of the write, unless that only drops stale rows.
         refused: the topics for which the table had no room.
+        is_full: whether it has reached a limit on its size.
     """
 
     def __init__(self, changes: list[SubscriptionChange]) -> None:
         self.changes = changes
+        size = sum(len(change.topic) for change in changes)
+        self.is_full = len(changes) >= MAX_BATCH_CHANGES or size >= MAX_BATCH_BYTES
         self.write: CountSubscribers | None = None
         self.slot: ReplySlot | None = None
         self.refused: frozenset[bytes] = frozenset()
@@ -150,6 +154,8 @@ class OwnRows:
     def _may_begin_batch(self) -> bool:
         """A batch must not overtake a write in the other session, or one that has no number yet."""
         if not (self._can_submit and self.has_changes):
+            return False
+        if any(batch.is_full for batch in (*self._in_log, *self._in_queue)):
             return False
         return len(self._in_log) + len(self._in_queue) < MAX_BATCHES and not any(
             batch.write is not None and (batch.slot is None or self._pending.is_queued(batch.slot))
