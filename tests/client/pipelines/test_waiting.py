@@ -119,6 +119,7 @@ def test_pop_that_cannot_be_undone_says_so():
 class Subscriber(Driver):
     def __init__(self, cluster, **options):
         super().__init__(cluster, **options)
+        self.is_node_busy = False
         self.state = self.conversation.new_subscriber()
         self._steps = self.state.run(cluster.now)
         self._step = next(self._steps)
@@ -151,7 +152,8 @@ class Subscriber(Driver):
             self.link.send(*words)
         self.cluster.run(min(step.timeout_us, SECOND // 10))
         failure = OSError("closed") if self.link.is_closed else None
-        return StepResult(replies=self.link.take_replies(), failure=failure)
+        busy_at = self.cluster.now if step.probes and self.is_node_busy else 0
+        return StepResult(replies=self.link.take_replies(), failure=failure, busy_at=busy_at)
 
 
 @pytest.mark.parametrize("fail", [lambda c: c.crash(c[1]), lambda c: c.isolate(1)])
@@ -187,6 +189,30 @@ def test_idle_subscriber_leaves_a_silent_node():
     began = cluster.now
     assert "does not answer" in subscriber.receive(1)[0].reason
     assert cluster.now - began < 7 * SECOND
+
+
+def test_subscriber_stays_with_a_busy_node():
+    """A long command delayed its `PING`, so it reported a gap, and then an outage."""
+    subscriber = subscribed(started(), timeout_s=1)
+    link, subscriber.is_node_busy = subscriber.link, True
+    link.send = lambda *_: None
+    subscriber.idle(12 * SECOND)
+    assert subscriber.link is link
+    assert not subscriber.state.has_unread
+
+
+def test_wait_for_a_busy_node_leaves_the_time_to_find_another():
+    class BusyAtFirst(Driver):
+        has_waited = False
+
+        def exchange(self, commands):
+            if self.has_waited or commands[0][0] != b"GET":
+                return super().exchange(commands)
+            self.has_waited = True
+            self.cluster.run(2 * SECOND)
+            return StepResult(failure=OSError("lost"), is_sent=True, busy_at=self.cluster.now)
+
+    assert BusyAtFirst(started(), timeout_s=1).call("GET k") == [None]
 
 
 def test_outage_is_reported_and_the_subscriptions_return():

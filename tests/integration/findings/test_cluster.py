@@ -8,11 +8,13 @@ import pytest
 import redis
 from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
 from tests.integration.findings.impatient import impatient
+from tests.integration.findings.observer import Observer
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
 from quorate.testing.proxies import Proxy
+from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -70,6 +72,31 @@ def test_lines_that_are_slow_or_cut(tmp_path):
         assert f'member_finding{{name="member-flapping",member="{one.node}"}} 1' in metrics
         machines.remove(one)
         observe(leader).sees_end("member-flapping")
+
+
+def test_follower_that_falls_far_behind(tmp_path):
+    with FaultyMachines(tmp_path) as machines:
+        leader, slow, _ = machines.start()
+        with connect(leader) as client:
+            client.call("INCR", "n")
+            set_disk(slow, sync_delay_s=0.3)  # moves its syncs to a thread
+            eventually(lambda: client.call("INCR", "n") and "slow-disk" in slow.log, "it is slow")
+            set_disk(slow, sync_delay_s=HANG_S)
+            for _ in range(12):
+                client.call("SET", "k", bytes(600_000))
+        assert "stores entries too slowly" in observe(slow).sees("far-behind")
+        set_disk(slow)
+        observe(slow).sees_end("far-behind")
+
+
+def test_long_command(start_cluster):
+    cluster = start_cluster(nodes=1)
+    observer = Observer.of(cluster, cluster.leader())
+    with cluster.connect(cluster.leader()) as client:
+        client.call("CONFIG", "SET", "max-work-ms", 20_000)
+        client.send(encode_command("EVAL", "while true do end", 1, "queue"))
+        assert "'queue' has been running for" in observer.sees("long-command")
+        observer.sees_end("long-command")
 
 
 def test_nodes_that_are_lost_or_move(tmp_path):

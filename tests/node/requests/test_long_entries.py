@@ -4,6 +4,7 @@ import pytest
 from tests.node.slow_entries import LONG, SCRIPT, SlowCluster, outcomes
 
 from quorate.kv.data.script_store import sha_of
+from quorate.raft.messages import ReadIndexAnswer
 
 INCR = ("INCR", "n")
 
@@ -125,6 +126,20 @@ def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server
     client = cluster.client(server, LONG, ("GET", "n"), INCR)
     cluster.wait(4.8)
     assert outcomes(client) == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED"]
+
+
+def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_resent(cluster):
+    follower = cluster.followers[0]
+    cluster.holds = lambda packet: isinstance(packet.message, ReadIndexAnswer)
+    client = cluster.client(follower, INCR, ("GET", "n"))
+    cluster.settle()
+    cluster.slow_down(7)
+    cluster.client(cluster.leader, LONG)
+    while not follower.node.replica.jobs.is_busy:
+        cluster.step(10_000)
+    cluster.hand_over(*cluster.take_held())
+    cluster.wait(4.7)
+    assert outcomes(client) == [1, "UNAVAILABLE"]
 
 
 def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster, server):

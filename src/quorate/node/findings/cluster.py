@@ -144,7 +144,7 @@ def _far_behind(status: NodeStatus) -> Iterator[Occurrence]:
     "long-command",
     "warning",
     cause="one command has been running for more than 2 s, and all others wait for it",
-    action="wait: it ends at `max-work-ms` at the latest, and a restart would begin a write again",
+    action="let it end, at `max-work-ms` at the latest; a restart would begin a write again",
 )
 def _long_command(status: NodeStatus) -> Iterator[Occurrence]:
     if status.running_ms >= _LONG_COMMAND_MS:

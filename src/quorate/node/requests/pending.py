@@ -99,6 +99,7 @@ class PendingRequests:
         self._reads_with_writes = ReadsWithWrites(limits, replica)
         self._reads: dict[int, PendingRead] = {}
         self._new_reads: dict[int, Any] = {}  # each `Read.query`, or None
+        self._parked_reads: list[int] = []  # confirmed, but they keep their timeouts
         self._last_ticket = 0
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
@@ -126,6 +127,10 @@ class PendingRequests:
         self.is_busy = self._replica.is_working(now)
         if self.is_busy:
             self.busy_at = now
+        if self._parked_reads and not self._replica.jobs.is_busy:
+            parked, self._parked_reads = self._parked_reads, []
+            for ticket in parked:
+                self._read_ready(ticket)
 
     def is_stalled(self, now: int) -> bool:
         """Whether a request that arrives now may have to wait for a long command."""
@@ -451,6 +456,10 @@ class PendingRequests:
         if pending is None:
             return
         slot = pending.slot
+        if slot.connection.has_begun_write and self._replica.jobs.is_busy:
+            self._reads[ticket] = pending  # after a long silence, its pipeline may be sent again
+            self._parked_reads.append(ticket)
+            return
         del self.unanswered[slot]
         if slot.connection.is_gone:
             self._memory.pending_bytes -= slot.size
