@@ -95,7 +95,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: one command has been running for more than 2 s, and all others wait for it."
-          action: "Wait: it ends at `max-work-ms` at the latest, and a restart would begin a write again."
+          action: "Let it end, at `max-work-ms` at the latest; a restart would begin a write again."
 
       - alert: QuorateWritesStalled
         expr: quorate_finding{name="writes-stalled"} == 1
