@@ -137,7 +137,13 @@ class World:
         self._faults.start(until=self._duration_us)
         if self._options.has_lagging_lines:
             self._faults.let_followers_lag()
-            LagCheck(self._cluster, until=self._duration_us).check()
+            LagCheck(
+                self._scheduler,
+                self._running,
+                self._invariants.configurations,
+                self._cluster.settings.node,
+                until=self._duration_us,
+            ).check()
         self._scheduler.run_until(self._duration_us, self._after_event)
         self._faults.heal()
         for client in self._mix.clients.values():

@@ -5,13 +5,16 @@ serving node falls behind, it gets a client that sends nothing, like a cache or 
 node has to catch up or to close that connection within the bound.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from quorate.node.node import Node
 from quorate.node.serving.watch import ELECTION_TIMEOUTS
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.node.settings import NodeSettings
+from quorate.testing.simulator.checks.configurations import CommittedConfigurations
 from quorate.testing.simulator.errors import InvariantError
 from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 
 _PERIOD_US: Final = 50_000
@@ -44,11 +47,20 @@ class _SilentClient:
 class LagCheck:
     """Watches the members of a cluster until a time."""
 
-    def __init__(self, cluster: SimulatedCluster, *, until: int) -> None:
-        self._cluster = cluster
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        servers: Sequence[SimulatedServer],
+        configurations: CommittedConfigurations,
+        node: NodeSettings,
+        *,
+        until: int,
+    ) -> None:
+        self._scheduler = scheduler
+        self._servers = servers
+        self._configurations = configurations
         self._until = until
         self._clients: dict[SimulatedServer, _SilentClient] = {}
-        node = cluster.settings.node
         election_us = ELECTION_TIMEOUTS * node.raft.election_timeout_us
         # Reports may be late by half the limit. A node that gets none needs a probe to find out.
         probe_us = election_us + max(node.limits.command_timeout_us, election_us)
@@ -56,16 +68,16 @@ class LagCheck:
 
     def check(self) -> None:
         """Checks each server, and schedules the next check. Raises `InvariantError`."""
-        cluster = self._cluster
-        configuration = cluster.invariants.configurations.latest
-        applied = configuration.majority_value(lambda node: _applied(cluster.servers[node].node))
-        goes_on = cluster.now < self._until
-        for server in cluster.in_use:
+        nodes = {server.id: server.node for server in self._servers}
+        configuration = self._configurations.latest
+        applied = configuration.majority_value(lambda node: _applied(nodes.get(node)))
+        goes_on = self._scheduler.now < self._until
+        for server in self._servers:
             is_member = configuration.member(server.id) is not None
             has_drawn_limit = server.levels.highest > 1
             self._check(server, applied if goes_on and is_member and has_drawn_limit else 0)
         if goes_on:
-            cluster.scheduler.after(_PERIOD_US, self.check)
+            self._scheduler.after(_PERIOD_US, self.check)
 
     def _check(self, server: SimulatedServer, majority_applied: int) -> None:
         client, driver, now = self._clients.pop(server, None), server.driver, server.clock.now
