@@ -179,7 +179,8 @@ def live(seed: int, cluster: LocalCluster, options: argparse.Namespace) -> bool:
         print(f"  {batch!s:<70} data {data:4.0f}, process {process:4.0f} MiB", flush=True)
     time.sleep(options.wait_s)
     data, process, peak = (node.mib(f"used_memory_{each}") for each in ("dataset", "rss", "peak"))
-    pause_s = max((stall.work for stall in read_stalls(cluster, NODE)), default=0)
+    stalls = read_stalls(cluster, NODE)
+    pause_s, collecting_s = max(((each.work, each.collecting) for each in stalls), default=(0, 0))
     node.take_snapshot()  # else the restart would repeat the last deletions
     cluster.stop()
     fresh = FilledNode(cluster).mib("used_memory_rss")
@@ -187,7 +188,7 @@ def live(seed: int, cluster: LocalCluster, options: argparse.Namespace) -> bool:
     print(
         f"seed {seed} {'passes' if passes else 'FAILS'}: data {data:.0f}, peak {peak:.0f}, "
         f"process {process:.0f}, restarted {fresh:.0f} MiB ({process / fresh:.2f} times); "
-        f"longest pause {1000 * pause_s:.0f} ms",
+        f"longest pause {1000 * pause_s:.0f} ms (collector {1000 * collecting_s:.0f} ms)",
         flush=True,
     )
     return bool(passes)

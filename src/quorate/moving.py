@@ -16,7 +16,7 @@ ones, in the same order, and anything may change between two steps. Addresses de
 copied. So nothing but the process's size depends on any of this, whatever the allocator is.
 """
 
-from collections import defaultdict
+from array import array
 from collections.abc import Iterator
 from typing import Final
 
@@ -28,6 +28,8 @@ _FLOAT_BYTES: Final = 32
 
 _REGION_SHIFT: Final = 19
 """Half an arena. Arenas begin anywhere, so a longer region would rarely lie within one."""
+_REGION_MASK: Final = 2**17 - 1
+"""Regions that are 64 GiB apart count as one."""
 _FULL_REGION_BYTES: Final = (1 << _REGION_SHIFT) * 3 // 4
 
 _BATCH_BYTES: Final = 1024 * 1024
@@ -41,7 +43,8 @@ class Mover:
 
     def __init__(self) -> None:
         self._is_second_round = False
-        self._region_bytes: defaultdict[int, int] = defaultdict(int)  # of copies
+        # Of copies. In a dict, the numbers would be small objects in all pools themselves.
+        self._region_bytes = array("Q", [0]) * (_REGION_MASK + 1)
         self._originals: list[object] = []
         self._batch_bytes = 0
 
@@ -76,12 +79,12 @@ class Mover:
         """Whether a small object lies among so many others that it needs no copy."""
         return (
             self._is_second_round
-            and self._region_bytes[id(small) >> _REGION_SHIFT] >= _FULL_REGION_BYTES
+            and self._region_bytes[id(small) >> _REGION_SHIFT & _REGION_MASK] >= _FULL_REGION_BYTES
         )
 
     def count(self, copy: object, size: int) -> None:
         """Notes the place of a copy, which takes this many bytes."""
-        self._region_bytes[id(copy) >> _REGION_SHIFT] += size
+        self._region_bytes[id(copy) >> _REGION_SHIFT & _REGION_MASK] += size
         self._batch_bytes += size
 
     def keep(self, original: object) -> None:
@@ -91,6 +94,15 @@ class Mover:
         if self._batch_bytes >= _BATCH_BYTES and not self._is_second_round:
             self._originals.clear()
             self._batch_bytes = 0
+
+    def move_copy(self, steps: Iterator[None]) -> None:
+        """Takes all steps of a shallow copy, whose original is kept and holds the old objects.
+
+        If the copy's own containers were kept too, they would leave gaps among the new objects.
+        """
+        kept = len(self._originals)
+        for _ in steps:
+            del self._originals[kept:]
 
     def end_round(self) -> Iterator[None]:
         """Frees the originals in steps."""

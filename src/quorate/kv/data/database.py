@@ -16,7 +16,7 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.deadlines import Deadlines, key_of
 from quorate.kv.data.events.notifier import EventClass, Notifier
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.hashed_dict import END, HashedDict
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.packing import (
@@ -629,6 +629,10 @@ class Database:
             return
         if len(value) <= _MAX_COPIED_MEMBERS and not self._is_walked:  # a walk knows it by its id
             value = self._replace_with_copy(key, value, mover)
+            if len(value) <= BUCKET_KEYS:
+                mover.move_copy(value.move(mover))
+                yield
+                return
         for _ in value.move(mover):
             yield
             if _collection_in(self._values.get(key)) is not value:

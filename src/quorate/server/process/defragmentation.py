@@ -16,7 +16,11 @@ from quorate.kv.machine import KeyValueMachine
 from quorate.moving import Mover
 from quorate.node.node import Node
 from quorate.runtime.memory import resident_bytes
-from quorate.server.process.memory_tuning import drop_spare_objects, return_free_pages
+from quorate.server.process.memory_tuning import (
+    drop_spare_objects,
+    exempt_from_collection,
+    return_free_pages,
+)
 from quorate.wire.resp_limits import MIB
 
 LEAST_EXCESS_BYTES = 16 * MIB
@@ -199,9 +203,10 @@ class Defragmenter:
         """Takes steps, and lets Raft work between slices. Returns whether there are more."""
         slice_ends_s = time.monotonic() + _SLICE_S
         for _ in steps:
-            if (now_s := time.monotonic()) >= until_s:
-                return True
-            if now_s >= slice_ends_s:
+            if (now_s := time.monotonic()) >= min(until_s, slice_ends_s):
+                exempt_from_collection()  # else it would look at all copies in one pause
+                if now_s >= until_s:
+                    return True
                 await asyncio.sleep(0)
                 slice_ends_s = time.monotonic() + _SLICE_S
         return False

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import ctypes
 import gc
+import sys
 import threading
 from collections.abc import Iterator
 
@@ -85,13 +86,20 @@ def return_free_pages() -> None:
         trim(ctypes.c_size_t(0))
 
 
-def drop_spare_objects() -> None:
-    """Frees the tuples, lists, dicts and floats that CPython keeps for reuse, all over its memory.
-
-    Only a full collection does that. It is quick if all objects are exempt from it.
-    """
+def exempt_from_collection() -> None:
+    """Collects new garbage, and makes the collector skip all other objects that exist now."""
     gc.collect(1)
     gc.freeze()
+
+
+def drop_spare_objects() -> None:
+    """Frees the small objects that CPython keeps for reuse, all over its memory.
+
+    Only a full collection frees spare tuples and floats. It is quick if all objects are exempt.
+    """
+    name = "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache"
+    getattr(sys, name)()  # it holds up to 4,096 names of attributes
+    exempt_from_collection()
     gc.collect()
 
 
