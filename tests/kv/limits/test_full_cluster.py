@@ -87,6 +87,7 @@ def test_single_command_that_produces_is_refused(server, call):
         "SADD workers me",
         "HSET worker state running",
         "SET mutex me nx px 9000",
+        "SET position 10 IFEQ 9",
         "LMOVE queue active LEFT RIGHT",
         "EXPIRE session 9",
         "XGROUP CREATE stream group 0",

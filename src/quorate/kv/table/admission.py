@@ -191,9 +191,9 @@ def _is_short_record(name: str, arguments: list[bytes], database: Database) -> b
 
 
 def _is_single_record(name: str, arguments: list[bytes], database: Database) -> bool:
-    """Whether a command alone takes a lock, joins a small set, or updates a small hash."""
+    """Whether a command alone has a condition, joins a small set, or updates a small hash."""
     if name == "set":
-        return _has_option(arguments, _CONDITIONS) and _has_option(arguments, _EXPIRIES)
+        return _has_option(arguments, _CONDITIONS)
     if name != "sadd" and name not in _ON_FIELDS:
         return False
     size = database.size_of(_key_of(name, arguments))

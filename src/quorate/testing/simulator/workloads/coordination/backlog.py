@@ -10,8 +10,8 @@ from quorate.testing.simulator.workloads.scripted_client import Script
 
 MAX_JOBS = 40
 _JOB_BYTES = 200
-_ROOM_BYTES = (-1_000_000, -3_000, 0, 3_000)
-_FULL_US = 15 * PAUSE_US
+_ROOM_BYTES = (-1_000_000, -1_000_000, -3_000, 1_000)
+_LIMIT_PAUSE_US = 15 * PAUSE_US
 _CAUSED_BY_FAULTS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "UNKNOWN", "EXECUTED"})
 _TAKE = (
     "return(redis.call('RPOPLPUSH',KEYS[1],KEYS[2]))and(redis.call('SET',KEYS[3],ARGV[1]))and(1)"
@@ -28,11 +28,11 @@ class Backlog:
 
     def limit_memory(self, address: str) -> Script:
         """Sets a limit near or far below the size of the data, and removes it again."""
-        yield _FULL_US
+        yield _LIMIT_PAUSE_US
         if (node := self._run.cluster.server_at(address).node) is not None:
             limit = max(1, node.overview.figures.data_bytes + self._run.rng.choice(_ROOM_BYTES))
             yield [f"CONFIG SET maxmemory {limit}"]
-            yield _FULL_US
+            yield 3 * _LIMIT_PAUSE_US
             yield ["CONFIG SET maxmemory 0"]
 
     def produce(self, _address: str) -> Script:

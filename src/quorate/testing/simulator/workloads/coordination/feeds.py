@@ -8,7 +8,7 @@ from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import array
 from quorate.client.core.clerk.transactions import Reading, TransactionRun
 from quorate.client.core.clerk.transactions import read as read_in_transaction
-from quorate.client.core.errors import ClerkError, PositionTooOldError
+from quorate.client.core.errors import ClerkError, OutOfMemoryError, PositionTooOldError
 from quorate.client.core.feeds.changes import Change, Position
 from quorate.client.core.feeds.commands import create_feed, read_range
 from quorate.client.core.feeds.consumer import Consumer
@@ -59,6 +59,7 @@ _LONG_VALUES = (0.0, 0.15)
 """The share of writes with a long value; each run draws one."""
 _REOPENINGS = 0.1
 _SHORT_PAUSE_US = PAUSE_US // 100
+_FULL_PAUSE_US = 50 * PAUSE_US
 _READER_PAUSES_US = (_SHORT_PAUSE_US, _SHORT_PAUSE_US, 4 * PAUSE_US)
 """Long pauses let a reader fall behind. They end with the faults, so that it can catch up."""
 
@@ -282,6 +283,13 @@ class ConsumingClient(_FeedClient):
         return [self._repeat(self._consume)]
 
     def _consume(self) -> Program[None]:
+        try:
+            yield from self._handle_changes()
+        except OutOfMemoryError:
+            # Its results are data. Quick retries would never let the log rest after the faults.
+            yield _FULL_PAUSE_US if self._stopped else PAUSE_US
+
+    def _handle_changes(self) -> Program[None]:
         consumer = Consumer(_UNTRIMMED_PREFIX, "results", None, self._page_entries)
         while True:
             change = yield from consumer.next_change(self._wait_s)

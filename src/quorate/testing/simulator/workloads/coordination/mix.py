@@ -93,7 +93,8 @@ class CoordinationMix:
         yield lambda: "requests are still under way" if self._run.now < end else ""
 
     def _remove_memory_limit(self, _address: str) -> Script:
-        while (yield ["CONFIG SET maxmemory 0"]) != [b"OK"]:
+        """Its client runs it again and again, but the log has to come to rest."""
+        while self._has_memory_limit and (yield ["CONFIG SET maxmemory 0"]) != [b"OK"]:
             yield PAUSE_US
         self._has_memory_limit = False
 
