@@ -804,6 +804,11 @@ def test_idle_connections_are_small(cluster):
     assert sum(trace.size for trace in in_node.traces) < len(clients) * 4_500
 
 
+def test_a_write_of_the_node_itself_makes_no_cycle_of_references(cluster):
+    slot = without_leader(cluster).node.gateway.write_first(b"", cluster.now)
+    assert not slot.connection.is_last(slot)
+
+
 def test_gone_clients_leave_nothing(cluster):
     server = without_leader(cluster)
     value = "v" * 10_000

@@ -362,7 +362,8 @@ class Connection(ConnectionInput):
         slot = ReplySlot(self, type(request), size, now, now + self._timeout_us)
         if self._held:
             slot.held = self._take_held()
-        self._slots.append(slot)
+        if not self.is_gone:  # else nothing would take it out, and end the cycle of references
+            self._slots.append(slot)
         self._pending += 1
         self.pending_bytes += size
         self._memory.pending_bytes += size
