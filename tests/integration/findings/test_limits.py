@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 from tests.integration.findings.observer import Observer
+from tests.kv.limits.test_ceiling import ENDLESS, SCRIPT
 from tests.support.cluster import Cluster
 
 pytestmark = pytest.mark.processes
@@ -83,3 +84,16 @@ def test_limits_that_are_near_or_reached(tmp_path):
             observer.sees("memory-filling")
             client.call("FLUSHALL")
             observer.sees_end("memory-filling")
+
+
+@pytest.mark.long
+def test_script_overrun(tmp_path):
+    with Cluster(tmp_path, nodes=1) as cluster:
+        cluster.start()
+        observer = Observer.of(cluster, 1)
+        with cluster.connect(1) as client:
+            client.call("CONFIG", "SET", "max-work-ms", 3_000)
+            client.call("EVAL", SCRIPT, 1, "queue", ENDLESS)
+            assert "with the key 'queue' was undone" in observer.sees("script-overrun")
+            client.call("CONFIG", "SET", "max-work-ms", 3_000)
+            observer.sees_end("script-overrun")
