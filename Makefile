@@ -37,6 +37,7 @@ QUICK := not long and not machines and not soak
 LONG := long and not machines and not soak
 # Each of the five would otherwise spend seconds on collecting the other files.
 PROCESS_FILES = $$(grep -rlF --include='test_*.py' mark.processes tests | sort)
+QUICK_PROCESS_FILES = $$(grep -L '^pytestmark = .*mark.long' $(PROCESS_FILES))
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -54,14 +55,14 @@ compile: $(COMPILED)  ## compile the core, in some minutes; needs a C compiler a
 
 test: $(INSTALLED)  ## the quick tests: first within one process, then with real servers
 	$(IN_PROCESS) -m "$(QUICK) and not processes"
-	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(PROCESS_FILES)
+	$(WITH_PROCESSES) -m "$(QUICK) and processes" $(QUICK_PROCESS_FILES)
 
 test-compiled: $(INSTALLED) $(COMPILED)  ## the tests of compiled modules, and that they do what their source does
 	$(IN_PROCESS) -m "not processes and not machines and not soak" tests/house/test_compilation.py \
 	    tests/raft tests/kv tests/codec tests/wire tests/storage tests/replica tests/node tests/server \
 	    tests/client tests/lab
 
-test-long: $(INSTALLED)  ## the tests that take a second or more; their servers are compiled after `make compile`
+test-long: $(INSTALLED)  ## the tests that take more than about 0.2 s; their servers are compiled after `make compile`
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(LONG) and (interpreted or not processes)"
 	$(WITH_PROCESSES) -m "$(LONG) and processes and not interpreted" $(PROCESS_FILES)
 

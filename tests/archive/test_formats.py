@@ -21,6 +21,7 @@ CONTENTS = PieceContents(history_of(1).entries[:3], {1: -5})
 PIECE = Piece(1, 3, WRITER, 0)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(INDICES, INDICES).map(sorted), min_size=1))
 def test_names_of_pieces_sort_by_the_last_entry(ranges):
     pieces = [Piece(first, last, WRITER, 7) for first, last in ranges]
@@ -100,6 +101,7 @@ def test_damaged_snapshot_of_a_node_is_not_copied():
     assert archived.archive.snapshots() == []
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(1, 30), st.integers(0, 5))))
 def test_runs_equal_a_set(added):
     runs, indices = Runs(), set()

@@ -25,6 +25,7 @@ from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 DAY_MS = 86_400_000
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(
     pieces=st.sets(st.tuples(st.integers(1, 16), st.integers(0, 6)), max_size=6),

@@ -8,6 +8,7 @@ from benchmarks.eviction import draw, exact_lru, exact_random, of_machine
 CAPACITY = 200
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-lru"])
 def test_policy_is_nearer_to_exact_lru_than_to_chance(policy):
     requests = draw(keys=2_000, requests=6_000, exponent=0.9, phases=1)

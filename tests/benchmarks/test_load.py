@@ -43,6 +43,7 @@ def system(request, tmp_path_factory):
         yield system
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value_bytes", [1, 200, 1_000_000])
 def test_values_are_written_and_read(system, value_bytes):
     for operation in ("SET", "GET"):
@@ -51,6 +52,7 @@ def test_values_are_written_and_read(system, value_bytes):
         assert sample.operations == sum(sample.latencies_us.values()) == 7
 
 
+@pytest.mark.long
 def test_read_of_missing_key_fails_the_load(system):
     with pytest.raises(LoadError, match=r"\$-1|lacks the value|error -101"):
         run_load(system, Load("GET", 1, keys=10**9), operations=10)
@@ -61,17 +63,20 @@ with_coordination = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @with_coordination
 def test_watchers_get_each_write(system):
     sample = run_load(system, watch_load(system, 4, 0), operations=3)
     assert sample.operations == sum(sample.latencies_us.values()) == 3
 
 
+@pytest.mark.long
 @with_coordination
 def test_first_grant_of_a_lock_is_no_handover(system):
     assert run_load(system, lock_load(system, 3), operations=3).operations == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("system", [Quorate], indirect=True)
 def test_second_holder_of_a_lock_fails_the_load(system):
     with redis.Redis.from_url(f"redis://{system.servers[0]}") as client:
@@ -96,6 +101,7 @@ def client(resp_system):
         yield client
 
 
+@pytest.mark.long
 def test_only_successful_transactions_count(resp_system, client):
     load = Load("MULTI", 3, pipeline=4, keys=20)
     fill(resp_system, keys=20)
@@ -107,6 +113,7 @@ def test_only_successful_transactions_count(resp_system, client):
         run_load(resp_system, load, operations=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", PROGRAM_LOADS)
 def test_prepared_load_adds_no_keys(resp_system, client, name):
     load = PROGRAM_LOADS[name]._replace(connections=3, keys=5)
@@ -116,6 +123,7 @@ def test_prepared_load_adds_no_keys(resp_system, client, name):
     assert set(client.keys()) == keys
 
 
+@pytest.mark.long
 def test_jobs_count_when_they_are_acknowledged(resp_system, client):
     load = PROGRAM_LOADS["stream"]._replace(connections=3, keys=11)
     prepare(resp_system, load)
@@ -138,6 +146,7 @@ def test_redis_waits_for_a_replica_after_each_write(tmp_path):
             assert statistics["calls"] == 7 * writes
 
 
+@pytest.mark.long
 def test_percentiles_are_those_of_all_samples_together():
     quick = Sample(980, 1, {1000: 980}, 0, 0)
     slow = Sample(20, 1, {9000: 2, 2000: 13, 1000: 5}, 0, 0)

@@ -50,6 +50,7 @@ def test_illegal_key_beside_undecided_one():
     assert verdict.worst.key == b"z"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Kind.PUT, Kind.APPEND])
 @pytest.mark.parametrize("is_right", [True, False])
 def test_many_pending_writes(kind, *, is_right):
@@ -78,6 +79,7 @@ def test_many_unread_concurrent_writes(argument):
         assert check([*writes, wrong], max_steps=1000).outcome is Outcome.ILLEGAL
 
 
+@pytest.mark.long
 def test_busy_key_takes_few_steps():
     rng = random.Random(1)
     history, value = [], b""

@@ -59,6 +59,7 @@ def test_empty_lines_are_skipped():
     assert len(list(read_history([b"\n", line + b"\r\n", b"  \n", line]))) == 2
 
 
+@pytest.mark.long
 @given(data=st.binary())
 def test_to_bytes_reverses_to_text(data):
     assert to_bytes(to_text(data)) == data

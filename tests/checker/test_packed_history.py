@@ -1,5 +1,6 @@
 """The compact encoding of histories."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def operations(draw):
     )
 
 
+@pytest.mark.long
 @given(st.lists(operations()))
 def test_unpack_reverses_pack(history):
     assert unpack(pack(history)) == history

@@ -54,6 +54,7 @@ def test_concurrent_operations_have_own_rows():
     assert data_of(render(verdict_on(history)))["lanes"] == ["c2", "c2", "c10"]
 
 
+@pytest.mark.long
 def test_long_history_is_shown_around_break():
     history = [
         Operation(

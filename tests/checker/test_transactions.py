@@ -118,6 +118,7 @@ def test_counter_that_jumps():
     assert check_transactions([lost, *history]) == 2
 
 
+@pytest.mark.long
 def test_long_history():
     history = [
         transaction(n, n + 5, {"a": f"{n - 1}" if n else None}, {"a": f"{n}"}, {"n": n + 1})

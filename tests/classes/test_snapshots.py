@@ -53,6 +53,7 @@ def cluster():
     return cluster
 
 
+@pytest.mark.long
 def test_commands_wait_for_a_snapshot_while_raft_and_queries_go_on(cluster):
     leader = cluster.lead()
     term, leader.snapshots_are_stalled = leader.raft.current_term, True

@@ -14,7 +14,7 @@ from tests.support.running import QUORATE, Lines, error_of
 
 from quorate.tools.local_cluster.cluster import LocalCluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SHORT = ("--seconds", "0.02", "--keys", "20", "--timeout", str(HANG_S))
 ENDLESS = ("--seconds", "3600", "--keys", "1500", "--connections", "2", "--timeout", str(HANG_S))
@@ -132,7 +132,6 @@ def test_a_refused_value_ends_the_run(servers, client):
     assert client.keys() == [b"mine"]
 
 
-@pytest.mark.long
 def test_tls_and_a_login(tmp_path):
     with LocalCluster.create(tmp_path, nodes=1, secure=True) as cluster:
         cluster.start()

@@ -44,6 +44,7 @@ def test_a_group_alone_prints_its_help(group):
     assert ended.stderr == quorate(*group, "--help").stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
@@ -78,6 +79,7 @@ def test_no_summary_is_cut_off(group):
     assert b"..." not in below_usage
 
 
+@pytest.mark.long
 def test_the_help_imports_no_command():
     program = "import sys; from quorate.cli.main import run; run(['--help']); print(*sys.modules)"
     words = subprocess.check_output([sys.executable, "-c", program], text=True).split()
@@ -104,6 +106,7 @@ def test_a_closed_pipe_ends_silently(command):
     assert (ended.returncode, ended.stderr) == (1, b"")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not FULL.exists(), reason="the system has no /dev/full")
 def test_output_to_a_full_disk():
     ended = run_in_shell(f"{STATUS} > {FULL}")
@@ -111,6 +114,7 @@ def test_output_to_a_full_disk():
     assert ended.stderr.startswith("quorate: error: No space left on device. Free some space")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("streams", [">&-", ">&- 2>&-", "<&- >&- 2>&-"])
 @pytest.mark.parametrize("command", [STATUS, "status --servers 127.0.0.1:1"])
 def test_closed_streams_change_nothing(command, streams):
@@ -119,6 +123,7 @@ def test_closed_streams_change_nothing(command, streams):
     assert (ended.returncode, ended.stdout, ended.stderr) == (1, "", error)
 
 
+@pytest.mark.long
 def test_closed_input_is_no_empty_value():
     ended = run_in_shell("put --servers 127.0.0.1:1 k - <&-")
     assert ended.returncode == 2
@@ -173,6 +178,7 @@ def test_kubernetes_variables_cause_no_warning():
     assert list(unknown_variables(dict.fromkeys(names, "tcp://10.0.0.1:7001"))) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["QUORATE_MEMBER", "QUORATE_MEMBERS"])
 def test_both_variables_for_members(name):
     ended = quorate("serve", "--id=1", "--data-dir=d", env={name: "1=127.0.0.1:1"})

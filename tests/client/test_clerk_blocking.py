@@ -42,6 +42,7 @@ asyncio.run(call())
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["blocking", "async"])
 def test_too_many_open_files(kind):
     ended = subprocess.run(

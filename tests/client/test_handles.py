@@ -29,6 +29,7 @@ def test_mypy_sees_exact_types():
     assert checked.returncode == 0, checked.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("use", "error", "text"),
     [

@@ -124,6 +124,7 @@ def test_refusal_is_final(transact):
         transact(store, change)
 
 
+@pytest.mark.long
 @both
 @given(st.lists(st.integers(0, 2), max_size=9))
 def test_result_belongs_to_one_instant(transact, numbers):

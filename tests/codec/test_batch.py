@@ -41,11 +41,13 @@ results = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(operations, max_size=6).map(tuple))
 def test_batch_round_trip(batch):
     assert decode_batch(encode_batch(batch)) == batch
 
 
+@pytest.mark.long
 @given(st.lists(results, max_size=6).map(tuple))
 def test_results_round_trip(batch):
     assert decode_results(encode_results(batch)) == batch
@@ -80,6 +82,7 @@ def test_operation_size_estimate(number, commands):
         assert encoded <= operation_bytes(operation) <= encoded + 32 + 4 * len(commands)
 
 
+@pytest.mark.long
 @given(st.lists(operations, min_size=1, max_size=3).map(tuple), st.data())
 def test_truncated_batch_is_refused(batch, data):
     encoded = encode_batch(batch)
@@ -115,6 +118,7 @@ def test_invalid_batch_is_refused(data):
     assert not is_valid_batch(data)
 
 
+@pytest.mark.long
 @given(st.lists(operations, max_size=3).map(tuple), st.data())
 def test_valid_batch_can_be_decoded(batch, data):
     """A leader appends what it finds valid, and then every server has to decode it."""

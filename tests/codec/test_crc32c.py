@@ -47,6 +47,7 @@ def test_published_examples(checksums, data, checksum):
     assert checksums.value(data) == checksum
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**32 - 1), st.binary(max_size=400), st.integers(0, 300))
 def test_same_as_bit_by_bit(checksums, checksum, beginning, zeros):
     data = beginning + bytes(zeros)

@@ -54,6 +54,7 @@ def test_record_round_trip(record):
         assert type(received) is type(record)
 
 
+@pytest.mark.long
 @given(records, st.data())
 def test_truncated_record_is_refused(record, data):
     encoded = encode_record(record)

@@ -231,6 +231,7 @@ def test_message_copies_its_buffer():
     assert received == message
 
 
+@pytest.mark.long
 @given(messages, st.data())
 def test_truncated_message_is_refused(message, data):
     encoded = encode_message(message)

@@ -43,6 +43,7 @@ def test_end_round_trip(end):
     assert decode_snapshot_end(encode_snapshot_record(end)) == end
 
 
+@pytest.mark.long
 @given(headers, ends)
 def test_header_and_end_differ(header, end):
     with pytest.raises(DecodeError, match="not the header of a snapshot"):

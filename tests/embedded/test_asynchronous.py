@@ -21,6 +21,7 @@ from quorate.classes.errors import VersionNotInForceError
 from quorate.storage.errors import StorageError
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_calls_wait_for_a_majority_and_keep_their_order(make, new_loop):
     async def main():

@@ -41,6 +41,7 @@ def test_threads_share_a_node_which_starts_again(make):
         assert node.status().leader == 1
 
 
+@pytest.mark.long
 def test_exception_on_a_follower_has_its_text_and_place(make):
     with make(EmbeddedNode, 1, size=2) as one, make(EmbeddedNode, 2, size=2) as two:
         follower = two if one.wait_for_leader() == 1 else one

@@ -47,6 +47,7 @@ def alone(members, tmp_path):
     )
 
 
+@pytest.mark.long
 async def test_commands_run_once_on_all_nodes(new_node):
     usual = partial(new_node, settings=None)
     async with usual(1) as one, usual(2) as two, usual(3) as three:
@@ -57,6 +58,7 @@ async def test_commands_run_once_on_all_nodes(new_node):
         assert one.leader == two.leader == three.leader
 
 
+@pytest.mark.long
 async def test_state_survives_restarts_of_all_nodes(new_node):
     async with new_node(1) as one, new_node(2), new_node(3):
         await one.apply(b"5")
@@ -160,6 +162,7 @@ async def test_calls_end_when_nothing_waits_for_the_nodes_end(new_node):
         await call
 
 
+@pytest.mark.long
 async def test_old_copy_of_a_directory_stops_its_node(new_node, tmp_path):
     async with new_node(1) as one, new_node(2):
         async with new_node(3) as three:
@@ -182,6 +185,7 @@ async def test_a_query_between_two_commands(alone):
         assert await asyncio.gather(*calls) == [b"1", 1, b"3"]
 
 
+@pytest.mark.long
 async def test_settings_may_be_floats(new_node):
     settings = NodeSettings(
         raft=Settings(heartbeat_interval_us=10e3, election_timeout_us=50e3, pre_vote=1),

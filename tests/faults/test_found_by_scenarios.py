@@ -28,6 +28,7 @@ FIGURE_2 = Settings(pre_vote=False, check_quorum=False)
 """Raft as in Figure 2 of the paper, which has the problems of the first scenarios."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("scenario", "raft"),
     [
@@ -103,6 +104,7 @@ BUGS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("plant", "symptom", "scenario"), BUGS)
 def test_scenario_finds_its_bug(plant, symptom, scenario):
     # `tests/scenarios` checks that the scenario passes without the bug.

@@ -114,6 +114,7 @@ def first_writes(rng):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("level", "seed"),
     [

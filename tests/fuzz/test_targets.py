@@ -63,6 +63,7 @@ def run_in_time(name: str, data: bytes) -> None:
     assert time.process_time() - begun < bound
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
 def test_any_input_is_harmless(name):
     target = TARGETS[name]
@@ -112,6 +113,7 @@ HUGE = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", HUGE)
 def test_announced_sizes_take_no_memory(name):
     for data in HUGE[name]:

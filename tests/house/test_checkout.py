@@ -27,6 +27,7 @@ def project_files() -> Iterator[Path]:
             yield path
 
 
+@pytest.mark.long
 def test_files_name_no_machine_or_registry():
     machine = re.compile(r"(?<![\w.-])/(?:root|home|Users|work|opt)/\w")
     registry = re.compile(

@@ -97,6 +97,7 @@ def test_code_that_would_change_its_meaning_is_not_compiled(tmp_path, source, er
     assert error in ended.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "variables", [{"QUORATE_COMPILE": "0"}, {"QUORATE_COMPILE": "", "CC": "no-such-compiler"}]
 )

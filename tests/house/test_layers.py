@@ -7,6 +7,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.long
 def test_imports_go_only_downward():
     # In a process of its own: import-linter silences all existing loggers.
     program = "from importlinter.cli import lint_imports_command as lint; lint()"

@@ -32,6 +32,7 @@ def anchors(text):
         yield re.sub(r"[-\s]+", "-", words)
 
 
+@pytest.mark.long
 def test_links_lead_somewhere():
     for path, text in PAGES.items():
         for target, anchor in re.findall(r"\]\(([^)#:\s]*)(?:#([\w-]+))?\)", text):
@@ -93,6 +94,7 @@ def test_limits_page_has_all_settings_classes():
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("package", ["quorate", "quorate.checker", "quorate.checker.lines"])
 def test_public_names_are_documented(package):
     module = importlib.import_module(package)

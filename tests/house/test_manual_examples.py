@@ -7,7 +7,7 @@ import pytest
 
 import quorate
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {

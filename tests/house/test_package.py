@@ -30,6 +30,7 @@ def test_import_does_not_read_metadata():
     assert run_python("-c", program) == "False\n"
 
 
+@pytest.mark.long
 def test_package_runs_as_command():
     assert run_python("-m", "quorate", "--version") == f"quorate {quorate.__version__} ({BUILD})\n"
 
@@ -39,6 +40,7 @@ def test_each_dependency_has_a_lowest_version():
     assert "lupa==2.8" in run_python(script).split()
 
 
+@pytest.mark.long
 def test_clients_load_nothing_of_a_node():
     program = (
         "import sys, quorate; print('quorate.client' in sys.modules); "

@@ -50,6 +50,7 @@ def test_all_missing_commands_are_listed(of_redis):
     assert set(listed_as_missing()) == missing
 
 
+@pytest.mark.long
 @needs_redis()
 @pytest.mark.parametrize("level", [4, LEVELS.highest])
 def test_rules_may_name_all_that_redis_has(of_redis, level):

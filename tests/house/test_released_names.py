@@ -36,6 +36,7 @@ def check_parameters(function, released):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
 @pytest.mark.interpreted  # compiled classes have no signatures
 def test_released_names_and_parameters_exist(release):
@@ -80,6 +81,7 @@ assert quorate.runtime.clerk.__spec__.name == "quorate.client.clerk.blocking"
 """
 
 
+@pytest.mark.long
 def test_threads_import_an_old_path_at_once():
     subprocess.run([sys.executable, "-c", THREADS], check=True)
 

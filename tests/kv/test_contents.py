@@ -35,6 +35,7 @@ def filled(order=range(MANY)):
     return server
 
 
+@pytest.mark.long
 def test_the_order_of_writes_and_a_restore_make_no_difference():
     server = filled()
     assert server.read("EXISTS", "set", "hash", "sorted", "list", "long") == 5
@@ -43,6 +44,7 @@ def test_the_order_of_writes_and_a_restore_make_no_difference():
     assert hash_of(server) == hash_of(other) == hash_of(server.restart())
 
 
+@pytest.mark.long
 def test_the_buckets_of_removed_keys_make_no_difference():
     server = filled()
     removed = [f"name-{number}-{'x' * 300}" for number in range(MANY) if number % 4]
@@ -53,6 +55,7 @@ def test_the_buckets_of_removed_keys_make_no_difference():
 FIRST = f"name-0-{'x' * 300}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("one", "other"),
     [

@@ -51,6 +51,7 @@ def digits_of(text):
     return text.partition(b"e")[0].replace(b".", b"").strip(b"-0")
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 def test_doubles_are_written_as_in_redis_unless_it_misses_the_shortest_digits(redis):
     draw = random.Random(1).randrange

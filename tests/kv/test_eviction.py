@@ -85,6 +85,7 @@ def test_writes_succeed_at_the_cost_of_other_keys_in_all_databases(policy):
     assert counts.evicted == 270 - kept
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", POLICIES)
 def test_restored_machine_evicts_the_same_keys(policy):
     server = cache(policy, 60 * KIB)

@@ -12,6 +12,7 @@ def words(letters, longest):
     return st.lists(st.sampled_from(letters), max_size=longest).map(bytes)
 
 
+@pytest.mark.long
 @given(words(b"ab**?[[]^-\\\xff", 8), st.lists(words(b"aab*[]^-\\\n\xff", 4), min_size=8))
 def test_same_as_glob(pattern, keys):
     matches = compile_pattern(pattern)

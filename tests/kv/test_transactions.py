@@ -177,6 +177,7 @@ def fingerprint(server, key):
     return kind, value, server.read("PEXPIRETIME", key)
 
 
+@pytest.mark.long
 @given(
     before=st.lists(commands, max_size=6),
     key=keys,

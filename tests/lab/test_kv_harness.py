@@ -171,6 +171,7 @@ async def test_untrimmed_log_fails_size_check(world):
         check_sizes(test)
 
 
+@pytest.mark.long
 @in_world
 async def test_log_is_trimmed_despite_large_state(world):
     # Twenty plain clients had written a state of 1.4 MB, eleven parts of a snapshot. A server was

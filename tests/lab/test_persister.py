@@ -1,5 +1,6 @@
 """The persister: a disk that can be copied, and read as two byte strings."""
 
+import pytest
 from tests.support.configurations import configuration_of
 
 from quorate.raft.configuration import Member, NodeId
@@ -54,6 +55,7 @@ def test_copy_gets_no_later_writes():
     assert entries(persister) == [b"before", b"after"]
 
 
+@pytest.mark.long
 def test_two_strings_restore_a_persister():
     persister = initialized()
     store = Store.open(persister)

@@ -35,6 +35,7 @@ def is_main_variant(scenario):
     return scenario.variant == "production" or "production" not in variants
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario", [case(scenario, in_ci=is_main_variant(scenario)) for scenario in RAFT_SCENARIOS]
 )

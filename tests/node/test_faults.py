@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.node.cluster import Cluster
@@ -128,6 +129,7 @@ class World:
         return value
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 5, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_plain_connections_keep_promises(
@@ -142,6 +144,7 @@ def test_plain_connections_keep_promises(
     check_promises(value, world.everything_sent)
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 25, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_call_takes_effect_once(seed):

@@ -129,6 +129,7 @@ def test_writes_that_ask_for_lengths_wait_in_order(cluster):
     assert await_replies(cluster, client, 4) == [b"1", b"1", b"2", b"2"]
 
 
+@pytest.mark.long
 def test_a_transaction_of_many_commands_does_not_wait_until_it_is_sent_again(cluster):
     # Its memory was taken for the size of its entry, for which a disk gets more time.
     leader = cluster.leader
@@ -193,6 +194,7 @@ def test_busy_node_without_a_leader_lets_nothing_wait(cluster):
     assert not follower.node.replica.is_working(cluster.now)
 
 
+@pytest.mark.long
 def test_long_reads_quick_reads_and_writes_take_turns(cluster):
     leader = cluster.leader
     greedy = sending(leader, encode("LRANGE", "list", 0, -1) * 20)
@@ -383,6 +385,7 @@ def test_large_reply_to_a_write_has_slices_of_its_own():
     assert cluster.now - began < 15
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_node_works_for_as_long_as_one_entry_takes(cluster, role):
     """After 10 s every node failed its probe and refused reads, with a ceiling of up to 60 s."""
@@ -459,6 +462,7 @@ def test_pipeline_that_stalls_is_answered_before_it_is_sent_again():
     assert cluster.now - answered_at < 5 * SECOND
 
 
+@pytest.mark.long
 def test_a_long_command_sheds_no_client(cluster):
     waiting = [sending(server, encode("GET", "a")) for server in cluster.up]
     cluster.settle()

@@ -40,6 +40,7 @@ def executes_a_long_command(cluster, slow):
     step_until(cluster, lambda: slow.node.state.is_entry_open)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delay", [replays_its_log, loads_its_snapshot, executes_a_long_command])
 def test_key_expires_on_a_follower(delay):
     cluster = Cluster()

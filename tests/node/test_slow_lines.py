@@ -16,6 +16,7 @@ def levels(request):
     return request.param
 
 
+@pytest.mark.long
 def test_forwarded_bytes_are_limited(cluster, levels):
     """Writes that had timed out once stayed in memory for as long as the line was busy.
 

@@ -136,6 +136,7 @@ def test_snapshots_shorten_the_log(
         assert 0 < raft.log_start.index <= raft.snapshot.index <= raft.commit_index
 
 
+@pytest.mark.long
 def test_disk_use_is_bounded(small):
     fill(small)
     used = []
@@ -280,6 +281,7 @@ def test_cluster_restarts_from_snapshots(small):
     assert ask(small, reader, "DBSIZE") == 60
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bound", [BOUND, BOUND // 4])
 def test_lower_bound_applies_after_start(bound):
     """Entries that are applied again after a start count as new since the last snapshot, so a node
@@ -705,6 +707,7 @@ def test_damaging_follower_costs_no_snapshot(
     assert follower.node.state.digest() == parts.leader.node.state.digest()
 
 
+@pytest.mark.long
 def test_damaging_disk_limits_snapshots(
     single,
 ):

@@ -87,6 +87,7 @@ def test_clocks_that_disagree(cluster):
     assert ask(cluster, "TTL", "k") == pytest.approx(1800, abs=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("later_leaders", [0, 1, 2])
 def test_majority_that_agrees_only_later(cluster, later_leaders):
     """After an outage, the server with the wrong clock is back before the last one.
@@ -181,6 +182,7 @@ def test_date_is_lost_with_its_leader(cluster):
     assert ask(cluster, "TTL", "k") == pytest.approx(3600, abs=5)
 
 
+@pytest.mark.long
 def test_entries_of_clients_free_expired_keys(cluster):
     """While there are some, the leader appends none of its own."""
     leader = cluster.leader

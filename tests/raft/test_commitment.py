@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.configurations import configuration_of
@@ -38,6 +39,7 @@ def by_figure_2(commit_index, term, log, match_index):
     return commit_index
 
 
+@pytest.mark.long
 @given(st.data())
 def test_commit_index_of_figure_2(data):
     base = data.draw(st.sampled_from([0, 10]))

@@ -20,6 +20,7 @@ from quorate.raft.configuration import (
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.integers(1, 20).map(NodeId), st.integers(-5, 5), min_size=1, max_size=7))
 def test_majority_value_is_the_best_possible(
     values,
@@ -109,6 +110,7 @@ def test_number_of_members_is_limited():
         full.with_learner(Member(NodeId(MAX_MEMBERS + 1)), promote=False)
 
 
+@pytest.mark.long
 @given(st.integers(1, 7), st.lists(st.integers(0, 100), max_size=12))
 def test_consecutive_majorities_overlap(size, choices):
     """ "any majority of the old cluster overlaps with any majority of the new" (§4.1)."""
@@ -163,6 +165,7 @@ def test_only_last_removed_are_remembered():
     assert configuration.removed == tuple(f"d{n}" for n in range(3, MAX_REMOVED + 3))
 
 
+@pytest.mark.long
 @given(st.lists(st.text(max_size=300), max_size=3), st.lists(st.text(max_size=300), max_size=3))
 def test_it_takes_no_more_than_it_says(texts, removed):
     members = tuple(Member(NodeId(2**31 - 1), text, text, text) for text in texts)

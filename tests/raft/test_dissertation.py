@@ -232,6 +232,7 @@ def test_server_with_higher_term_rejoins():
     assert cluster[3].terms == cluster[1].terms
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("one", "two", "leader"),
     [

@@ -97,6 +97,7 @@ def test_older_snapshot_is_asserted():
         log.compact(metadata(9, 1), trailing_bytes=0)
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(1, 4), max_size=10).map(sorted),
     st.integers(0, 14),
@@ -123,6 +124,7 @@ def test_compaction_follows_figure_13(terms, index, term, trailing_bytes):
         assert log.term_at(place) == before[place]
 
 
+@pytest.mark.long
 @given(
     sizes=st.lists(st.integers(0, 60), min_size=1, max_size=7),
     count=st.integers(1, 4000),
@@ -187,6 +189,7 @@ def twins(draw):
     return log, twin
 
 
+@pytest.mark.long
 @given(twins(), st.data())
 def test_the_log_is_like_a_list(pair, data):
     log, twin = pair
@@ -224,6 +227,7 @@ def test_the_log_is_like_a_list(pair, data):
         assert log.first_index_of_term_at(index) == same[0]
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(0, 9), min_size=1, max_size=10),
     st.integers(1, 200),
@@ -278,6 +282,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(STEPS, max_size=30), st.integers(0, 3 * (ENTRY_HEADER_BYTES + 1)))
 def test_configuration_at_each_index(steps, trailing_bytes):
     """ "a server always uses the latest configuration in its log" (Raft §6), and a snapshot holds

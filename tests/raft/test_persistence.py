@@ -339,6 +339,7 @@ STEPS = [
 ]
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 7)), max_size=50),
     st.integers(0, 3),

@@ -209,6 +209,7 @@ def test_dropped_entries_are_freed():
     assert after - before < 1_000_000
 
 
+@pytest.mark.long
 def test_long_log_is_freed_in_portions():
     """Freeing a hundred thousand entries at once would delay clients."""
     count = 3 * MAX_FREED_ENTRIES
@@ -1164,6 +1165,7 @@ def test_too_old_transfer_begins_again():
 # ---------------------------------------------------------------------- a snapshot of each entry
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [PLAIN, PRODUCTION], ids=["plain", "production"])
 def test_snapshot_after_each_entry(settings):
     """One follower is cut off again and again. It needs a snapshot each time, and gets it."""

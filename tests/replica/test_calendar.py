@@ -65,6 +65,7 @@ def observed(log):
     return replies
 
 
+@pytest.mark.long
 @ERRORS
 @few_examples
 @given(steps=st.lists(_STEP, max_size=12))

@@ -316,6 +316,7 @@ batches = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(
     entries=st.lists(st.tuples(st.integers(0, 60), batches), max_size=25),
     restarts=st.sets(st.integers(1, 25)),

@@ -400,6 +400,7 @@ def test_protected_sessions_do_not_yield():
     assert isinstance(cluster.ask(), OpenedSession)
 
 
+@pytest.mark.long
 def test_default_number_of_sessions():
     cluster = Cluster(SessionLimits())
     for _ in range(10_000):

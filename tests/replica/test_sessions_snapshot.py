@@ -205,7 +205,7 @@ class Life(RuleBasedStateMachine):
         self.table = restored(list(self.table.snapshot()))
 
 
-TestLife = Life.TestCase
+TestLife = pytest.mark.long(Life.TestCase)
 TestLife.settings = settings(few_examples, stateful_step_count=40)
 
 

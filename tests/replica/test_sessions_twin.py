@@ -207,6 +207,7 @@ def test_sessions_equal_twin(steps):
         assert machine.executed == model.machine.executed
 
 
+@pytest.mark.long
 @given(owner=st.sampled_from([0, 1]), data=st.data())
 def test_repeated_write_takes_effect_once(owner, data):
     """An owner that keeps its window, over a log that duplicates and reorders its submissions."""

@@ -62,6 +62,7 @@ def after_wrong_boot():
 SNAPSHOTS = given(snapshots=st.sets(st.integers(1, 11), max_size=5))
 
 
+@pytest.mark.long
 @SNAPSHOTS
 def test_right_dates_give_no_warning(snapshots):
     log = DatedLog()
@@ -77,6 +78,7 @@ def test_right_dates_give_no_warning(snapshots):
     assert (index, remark[:21]) == (4, "note: the date jumped")
 
 
+@pytest.mark.long
 @SNAPSHOTS
 def test_time_after_a_boot_with_wrong_clocks_is_refused(snapshots):
     """It used to give the state before that boot."""
@@ -105,6 +107,7 @@ def test_times_before_the_error_and_after_the_correction_are_exact(snapshots):
         at(log, 7.5, snapshots=snapshots)
 
 
+@pytest.mark.long
 @SNAPSHOTS
 def test_date_that_occurs_twice_is_refused(snapshots):
     log = DatedLog(clock_error_ms=2 * HOUR_MS)
@@ -150,6 +153,7 @@ def test_correction_in_a_gap_is_noticed():
         at(log, 4.5, snapshots={7}, lost={6})
 
 
+@pytest.mark.long
 @given(
     steps=st.lists(st.sampled_from(["wait", "wait", "outage", "correct", -3, 0, 3]), max_size=12),
     snapshots=st.sets(st.integers(1, 14), max_size=4),

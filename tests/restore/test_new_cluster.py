@@ -38,6 +38,7 @@ def read(disk):
     return store, Replay.of_snapshot(file, name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [1, 2, 4, 5, 6])
 def test_it_has_the_data_and_the_users_and_no_sessions(level):
     old, disk = history_of(level).replay(history_of(level).last // 2), MemoryDisk()

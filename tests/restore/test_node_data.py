@@ -52,6 +52,7 @@ def take_snapshot(disk, index):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("snapshot", [0, 4, 5, 7])
 def test_each_moment_of_the_log(disk, snapshot):
     if snapshot:
@@ -121,6 +122,7 @@ def test_a_skipped_command_uses_its_number_and_is_not_repeated(disk):
         NodeData(disk)
 
 
+@pytest.mark.long
 def test_after_a_crash_the_old_cluster_has_skipped_nothing_and_a_repetition_completes():
     for operations in itertools.count():
         disk = store_log(MemoryDisk(), LOG)

@@ -55,6 +55,7 @@ def test_log_of_each_level_is_restored_and_verified(level):
     assert (spans_of(findings), findings.gaps, reader.damage) == ([(1, last)], [], [])
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(
     pieces=st.sets(st.tuples(st.integers(1, 16), st.integers(0, 6), st.booleans()), max_size=9),
@@ -89,6 +90,7 @@ def test_exactly_the_moments_behind_intact_files_are_restored(pieces, snapshots)
             replay_to_point_in_time(archived.reader(), LATEST)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [1, 2])
 def test_date_gives_the_last_entry_that_is_not_later(level):
     history = history_of(level)

@@ -18,6 +18,7 @@ def test_a_port_with_a_listener_is_in_use():
     assert is_free(port)
 
 
+@pytest.mark.long
 def test_a_check_does_not_block_the_port():
     # Two test suites looked for free ports at the same time. A check by one suite made a server of
     # the other one fail with "address already in use".

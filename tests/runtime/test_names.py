@@ -159,6 +159,7 @@ def test_seen_at_is_a_last_resort(resolver, name):
     assert texts(find_on_asyncio(name, seen_at="192.0.2.9")) == ["192.0.2.1"]
 
 
+@pytest.mark.long
 def test_look_ups_under_way_are_limited(resolver, name):
     hanging = [f"{number}.{name}" for number in range(MAX_LOOK_UPS)]
     resolver.silent.update(hanging)
@@ -178,6 +179,7 @@ def test_look_ups_under_way_are_limited(resolver, name):
             find_in_thread(host)
 
 
+@pytest.mark.long
 def test_the_oldest_name_is_evicted(resolver, name):
     failure = socket.gaierror(socket.EAI_AGAIN, "try again")
     found = [f"{number}.{name}" for number in range(MAX_KEPT_NAMES + 1)]

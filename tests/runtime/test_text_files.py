@@ -11,6 +11,7 @@ ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-32")
 texts = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\r\n\x1a\ufeff\0"))
 
 
+@pytest.mark.long
 @given(st.lists(texts), st.sampled_from(ENCODINGS), st.sampled_from(["\n", "\r\n", "\r"]))
 def test_any_encoding_gives_equal_lines(lines, encoding, end):
     data = "".join(f"{line}{end}" for line in lines).encode(encoding)

@@ -59,6 +59,7 @@ def test_file_is_recognised_by_its_first_bytes(head, kind):
     assert kind_of(head) is kind
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", COMPRESSORS)
 def test_compressed_pipe_is_read_and_a_cut_is_noticed(kind):
     data = COMPRESSORS[kind](RDB)

@@ -44,6 +44,7 @@ def jump(*, is_leader):
     cluster.wait_for_agreement()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_monotonic_clock_jump_expires_nothing(is_leader):
     jump(is_leader=is_leader)
@@ -68,6 +69,7 @@ def clocks_read():
                     pass
 
 
+@pytest.mark.long
 def test_no_module_reads_the_wall_clock():
     read = {(name, what) for name, what in clocks_read() if what not in {*OTHER_CLOCKS, "sleep"}}
     assert read == {

@@ -74,12 +74,14 @@ def fill_disk(*, victim_leads, free_bytes):
     load.check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim_leads", [False, True])
 def test_node_recovers_from_full_disk(victim_leads):
     for free_bytes in (0, 100, 700, 2_500):
         fill_disk(victim_leads=victim_leads, free_bytes=free_bytes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim_leads", [False, True])
 @pytest.mark.interpreted
 def test_disk_freed_in_time_stops_no_node(victim_leads):

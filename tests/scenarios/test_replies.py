@@ -76,6 +76,7 @@ def forward_many_writes(seed):
     cluster.wait_for_agreement()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_forwarded_replies_are_not_crossed(seed):
     """5. RedisLabs/redisraft#26 ("Crossed wires with follower-proxy") and pull request 27, found by
@@ -150,6 +151,7 @@ def write_and_fail(fault, moment_us):
     return outcomes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
 def test_not_executed_never_takes_effect(fault):
     """6. RedisLabs/redisraft#23 ("Aborted reads with NOLEADER"), found by Jepsen:

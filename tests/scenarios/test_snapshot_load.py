@@ -78,6 +78,7 @@ class Load:
             assert len(value) == LARGE
 
 
+@pytest.mark.long
 def test_node_dies_receiving_a_snapshot():
     load = Load()
     for piece, power in product(range(1, PIECES + 1), (False, True)):

@@ -41,6 +41,7 @@ def check_exactly_once(cluster, calls, *, within_us):
     cluster.wait_for_agreement()
 
 
+@pytest.mark.long
 def test_stalled_disk_deposes_no_leader():
     cluster = started(settings=SETTINGS)
     leader = cluster.leader
@@ -51,6 +52,7 @@ def test_stalled_disk_deposes_no_leader():
     check_exactly_once(cluster, calls, within_us=20 * MS)
 
 
+@pytest.mark.long
 def test_stalled_process_loses_leadership():
     cluster = started(settings=SETTINGS)
     leader = cluster.leader
@@ -64,6 +66,7 @@ def test_stalled_process_loses_leadership():
     check_exactly_once(cluster, calls, within_us=3 * TIMEOUT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_isolated_stalled_leader_serves_nothing(is_paused):
     """#13527: the machine had lost its volume and its network."""

@@ -51,6 +51,7 @@ class Voter:
         return state.term, state.voted_for
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_torn_vote_is_no_vote(seed):
     voter = Voter(seed)

@@ -323,6 +323,7 @@ def test_a_request_of_many_slices_is_understood(new_server: NewServer, run_on_lo
     run_on_loop(test)
 
 
+@pytest.mark.long
 def test_a_client_that_vanishes_leaves_nothing_behind(
     new_server: NewServer, run_on_loop: Run
 ) -> None:

@@ -3,6 +3,7 @@
 import threading
 
 import msgspec
+import pytest
 
 from quorate.replica.settings import SnapshotSettings
 from quorate.server.disk.snapshot_worker import SECTIONS_AT_A_TIME
@@ -48,6 +49,7 @@ async def fill(server, *, keys, size):
     client.close()
 
 
+@pytest.mark.long
 async def test_snapshots_replace_the_log(new_server, disk):
     async with new_server(snapshots=OFTEN, segment_size=8192) as server:
         seen = set()
@@ -67,6 +69,7 @@ async def test_snapshots_replace_the_log(new_server, disk):
         client.close()
 
 
+@pytest.mark.long
 async def test_a_full_disk_costs_only_the_snapshot(new_server, disk):
     def full_for_snapshots():
         if threading.current_thread().name.startswith("snapshots"):
@@ -83,6 +86,7 @@ async def test_a_full_disk_costs_only_the_snapshot(new_server, disk):
         assert server.failure is None
 
 
+@pytest.mark.long
 async def test_a_large_state_is_restored_in_steps(new_server):
     sections = 10 * SECTIONS_AT_A_TIME
 

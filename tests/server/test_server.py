@@ -129,6 +129,7 @@ def test_a_refused_write_stops_the_node(cluster):
     check_that_it_recovers(cluster, acknowledged)
 
 
+@pytest.mark.long
 def test_the_log_stays_short(tmp_path):
     # It took 32 MiB whatever the limit, because the size of a segment did not depend on it.
     bound = 4 * MIB
@@ -155,6 +156,7 @@ def log_bytes(directory):
 # --------------------------------------------------------------------- open files
 
 
+@pytest.mark.long
 def test_the_open_files_limit_is_raised(cluster):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard))

@@ -12,6 +12,7 @@ from quorate.testing.simulator.world import World
 OPTIONS = RunOptions(seed=1, seconds=4, tempo=6)
 
 
+@pytest.mark.long
 def test_replicas_are_compared():
     world = World(OPTIONS)
     assert world.run().happened["comparisons begun"] > 0
@@ -19,6 +20,7 @@ def test_replicas_are_compared():
     assert all(status.comparison.replies_index > 0 for status in statuses)
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("key", "alarm"), [(b"unused", "its contents at index"), (b"key-0", "its replies to entry")]

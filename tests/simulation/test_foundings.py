@@ -91,6 +91,7 @@ def test_a_majority_founds_after_its_time_limit_and_a_late_member_follows():
     assert len(cluster.identities(1, 2, 3)) == 1
 
 
+@pytest.mark.long
 def test_with_rejoin_all_members_must_answer():
     cluster = Founders(rejoin=True)
     cluster.start_some(1, 2, then_s=30)
@@ -123,6 +124,7 @@ def test_a_founder_without_entries_votes_after_a_restart():
     assert cluster.has_leader
 
 
+@pytest.mark.long
 def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     """It might replace a directory that has committed entries with node 1."""
     cluster = Founders()
@@ -166,6 +168,7 @@ def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
     assert cluster.has_leader
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost", [(2,), (2, 3)])
 def test_a_second_founding_never_mixes_with_the_first(lost):
     cluster = Founders()
@@ -195,6 +198,7 @@ def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
     assert cluster.status(3).last_index > 0
 
 
+@pytest.mark.long
 def test_a_new_directory_has_to_hear_all_members_itself():
     """Node 3 founded again with an old hello of node 1, and node 2 took its word for that."""
     cluster = Founders(rejoin=True)
@@ -210,6 +214,7 @@ def test_a_new_directory_has_to_hear_all_members_itself():
     assert cluster.has_leader
 
 
+@pytest.mark.long
 def test_an_empty_node_returns_to_the_founding_that_needs_its_vote():
     """It stayed with the first member that had data, and no leader was elected ever."""
     cluster = Founders()

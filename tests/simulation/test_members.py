@@ -52,6 +52,7 @@ def test_members_learn_data_ids():
     assert known == [server.disk.data_id for server in cluster.servers.values()]
 
 
+@pytest.mark.long
 def test_server_without_its_data_is_refused():
     cluster = OperatedCluster()
     lost = cluster.lose_disk()

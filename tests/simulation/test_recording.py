@@ -64,6 +64,7 @@ def test_recording_changes_nothing(*, churn):
     assert report == run(SEED, churn=churn)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("churn", [False, True])
 def test_recording_agrees_with_report(*, churn):
     report, recording = recorded(SEED, churn=churn)
@@ -142,6 +143,7 @@ def test_failure_without_name_is_attributed():
     assert failure.at == arrived.ended
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_contradictory_calls_are_marked():
     recording = failing(replica_plants.duplicates_not_detected, HistoryError)

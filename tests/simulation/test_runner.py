@@ -72,6 +72,7 @@ def test_left_out_client_does_nothing():
     assert (report.acknowledged, report.reads) == (1, 0), "only the client of the last phase"
 
 
+@pytest.mark.long
 def test_slower_tempo_has_fewer_faults():
     clients = World(OPTIONS).clients
     fast = faults_of(changed(seconds=10, without=clients))
@@ -153,6 +154,7 @@ def test_failure_is_described():
     assert record(OPTIONS).failure.text == failure.text
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("lost_votes")
 @pytest.mark.interpreted
 def test_failed_run_is_reduced():

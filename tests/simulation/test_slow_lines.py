@@ -55,12 +55,14 @@ def count_leaders_and_copies(monkeypatch, nodes, mbit_per_s):
     return cluster.invariants.leaders, max(copies.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("mbit_per_s", [4, 10])
 def test_large_values_cost_no_leader(monkeypatch, nodes, mbit_per_s):
     assert count_leaders_and_copies(monkeypatch, nodes, mbit_per_s) == (1, 1)
 
 
+@pytest.mark.long
 def test_without_pieces_they_do(monkeypatch):
     monkeypatch.setattr(slow_line, "FEATURES", ())
     monkeypatch.setattr(Raft, "sign_of_life", lambda *_arguments: None)
@@ -80,6 +82,7 @@ class Connection:
         self.reply += bytes(data)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("writers", [1, 8])
 def test_forwarded_writes_get_through_behind_minutes_of_large_values(writers):
     cluster = started(3, settings=settings(segment_size=4 * MEGABYTE))

@@ -139,6 +139,7 @@ def test_power_fails_on_many_seeds(seed):
     fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=seed)
 
 
+@pytest.mark.long
 def test_restarted_server_has_not_applied_all():
     """A run must not end while its servers have applied equally little.
 

@@ -115,6 +115,7 @@ def test_deadlock_is_an_error(tasks):
         tasks.run(main())
 
 
+@pytest.mark.long
 def test_endless_loop_is_an_error():
     tasks = Tasks(Scheduler())
 

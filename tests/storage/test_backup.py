@@ -64,6 +64,7 @@ def test_any_part_is_that_part_of_the_whole(offset, length):
     assert BACKUP.read_at(offset, length) == WHOLE[offset : offset + length]
 
 
+@pytest.mark.long
 def test_every_cut_is_noticed_until_only_the_closing_zeros_are_missing():
     assert "is empty" in refusal(b"")
     complete = len(WHOLE) - 2 * tarfile.BLOCKSIZE

@@ -348,6 +348,7 @@ def at_peace(store: Store) -> None:
     del store
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [at_peace, unsynced, ahead])
 @pytest.mark.parametrize("starts_in_between", [True, False])
 @pytest.mark.parametrize("loses_power", [True, False])

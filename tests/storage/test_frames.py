@@ -108,6 +108,7 @@ def test_gap_in_the_numbers_is_damage():
     )
 
 
+@pytest.mark.long
 @given(contents_lists, st.data())
 def test_cut_file_gives_its_valid_prefix(contents, data):
     whole = file_of(*contents, size=0)
@@ -118,6 +119,7 @@ def test_cut_file_gives_its_valid_prefix(contents, data):
     assert not isinstance(found.tail, Damage)
 
 
+@pytest.mark.long
 @given(contents_lists, st.data())
 def test_lost_sectors_of_the_last_frame(contents, data):
     """Any subset of the sectors may have reached the disk."""
@@ -136,6 +138,7 @@ def test_lost_sectors_of_the_last_frame(contents, data):
         assert found.tail == (CleanEnd(last.offset) if lost_all else TornTail(last.offset))
 
 
+@pytest.mark.long
 @given(contents_lists, st.integers(1, 255), st.data())
 def test_changed_byte_is_damage(contents, mask, data):
     whole = file_of(*contents)
@@ -154,6 +157,7 @@ def test_changed_byte_is_damage(contents, mask, data):
     assert found.tail.offset == frame.offset
 
 
+@pytest.mark.long
 @given(contents_lists, st.data())
 def test_lost_sector_of_an_earlier_frame(contents, data):
     whole = file_of(*contents, b"last")
@@ -168,6 +172,7 @@ def test_lost_sector_of_an_earlier_frame(contents, data):
     assert found.tail.offset == frames[number].offset
 
 
+@pytest.mark.long
 @given(contents_lists, st.integers(1, 255), st.data())
 def test_change_after_the_last_frame(contents, mask, data):
     whole = file_of(*contents)
@@ -262,6 +267,7 @@ def frames_read(data: bytes) -> tuple[list[Frame], Damage]:
         end = found.end
 
 
+@pytest.mark.long
 @given(contents_lists)
 def test_read_frame_agrees_with_scan(contents):
     data = file_of(*contents)
@@ -270,6 +276,7 @@ def test_read_frame_agrees_with_scan(contents):
     assert tuple(frames_read(data)[0]) == scan_frames(data).frames
 
 
+@pytest.mark.long
 @given(contents_lists, st.integers(1, 255), st.data())
 def test_read_frame_finds_a_changed_byte(contents, mask, data):
     file = file_of(*contents, size=0)
@@ -280,6 +287,7 @@ def test_read_frame_finds_a_changed_byte(contents, mask, data):
     assert damage.offset <= at
 
 
+@pytest.mark.long
 @given(contents_lists, st.data())
 def test_read_frame_finds_a_cut(contents, data):
     file = file_of(*contents, size=0)

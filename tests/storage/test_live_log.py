@@ -1,5 +1,6 @@
 """The live log, compared with a model that keeps and encodes every entry."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def size_of(term, voted_for, entries):
     return framed_size(WriteRecord(term, voted_for, ())) + sum(map(framed_size, alone))
 
 
+@pytest.mark.long
 @given(
     st.integers(0, 2**40),
     st.lists(

@@ -271,6 +271,7 @@ def test_stale_file_is_refused(end):
         file.write_at(0, b"x")
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(

@@ -310,6 +310,7 @@ DAMAGES: dict[str, Callable[[int], bytes]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", DAMAGES)
 def test_any_damage_is_found(kind):
     disk, store = store_with(LogWrite(1, 1, None, entries(1, 10)))

@@ -43,6 +43,7 @@ def test_writes_survive_a_restart(disk):
     store.close()
 
 
+@pytest.mark.long
 def test_store_keeps_no_entries(disk):
     """Entries that the core drops must not stay in memory."""
     store = new_store(disk)

@@ -107,6 +107,7 @@ def operations_of(seed: int) -> int:
     return low
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_power_loss_at_any_operation(seed):
     for operations in range(operations_of(seed) + 1):
@@ -278,7 +279,7 @@ class Life(RuleBasedStateMachine):
 
 
 Life.TestCase.settings = settings(max_examples=120, stateful_step_count=30, deadline=None)
-TestLife = Life.TestCase
+TestLife = pytest.mark.long(Life.TestCase)
 
 
 def test_restart_rewrites_an_unsynced_frame():

@@ -53,6 +53,7 @@ def test_undamaged_log():
     assert recovered(LOG) == STATES[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", SEGMENTS)
 def test_cut_log_gives_its_valid_prefix(number):
     for size in cuts(number):
@@ -65,6 +66,7 @@ def test_cut_log_gives_its_valid_prefix(number):
             assert recovered(files) == state_at(number, size)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [1, 2])
 def test_cut_segment_before_another(number):
     for size in cuts(number):
@@ -96,6 +98,7 @@ def test_cut_header_after_a_torn_tail():
     assert refused(files) == (segment_name(2), last.offset)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["all bits", "lowest bit", "highest bit", "zero"])
 @pytest.mark.parametrize("number", SEGMENTS)
 def test_changed_byte_is_located(number, change):

@@ -48,5 +48,6 @@ def test_processor_time_counts_and_waiting_does_not(output):
     assert "2 failed, 1 passed" in output
 
 
+@pytest.mark.long
 def test_waiting_for_ever_ends_too(output):
     assert "Failed: Timeout (>0.5s)" in output

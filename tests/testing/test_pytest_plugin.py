@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from tests.support.eventually import HANG_S
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -55,7 +55,6 @@ def test_cluster_needs_neither_pytest_nor_redis_py():
     assert not {"pytest", "redis"} & set(modules)
 
 
-@pytest.mark.long
 def test_examples_of_the_manual_pass_and_a_failure_shows_the_log(tmp_path):
     pytest.importorskip("celery")
     page = (ROOT / "docs/develop/testing.md").read_text()

@@ -94,6 +94,7 @@ def test_the_longest_log_names_the_members(directory):
     assert (nodes.removed, nodes.waiting) == ((2,), ())
 
 
+@pytest.mark.long
 def test_a_waiting_node_is_reported(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     make(directory / "4", 4, ())
@@ -106,6 +107,7 @@ def test_lost_data_is_reported(directory):
     assert places(found(directory), directory)[2] is None
 
 
+@pytest.mark.long
 def test_the_latest_copy_is_chosen(directory):
     data = directory / "node-1" / "data"
     run(data, named(*BEGUN))

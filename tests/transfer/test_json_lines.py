@@ -133,6 +133,7 @@ records = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(records, max_size=4))
 def test_every_byte_survives(written):
     lines = list(lines_of(written))
@@ -181,6 +182,7 @@ def test_files_can_be_joined():
     assert read(f"\ufeff{FILE}" * 2) == RECORDS * 2
 
 
+@pytest.mark.long
 def test_every_cut_is_noticed():
     whole = FILE.rstrip().encode()
     for size in range(len(whole)):
@@ -292,6 +294,7 @@ def test_score_is_what_zadd_takes(score):
     assert "fits a double" in error_of(f'{{"key": "k", "type": "zset", "value": {{"a": {score}}}}}')
 
 
+@pytest.mark.long
 def test_score_that_is_nested_almost_too_deeply_for_the_decoder():
     for depth in range(sys.getrecursionlimit() - 200, sys.getrecursionlimit()):
         error_of(f'{{"key": "k", "type": "zset", "value": {{"a": {"[" * depth}{"]" * depth}}}}}')
@@ -313,6 +316,7 @@ anything = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.sampled_from(LINES), st.data())
 def test_wrong_values_raise_nothing_else(line, data):
     content = json.loads(line)

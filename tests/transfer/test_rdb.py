@@ -173,6 +173,7 @@ def test_no_length_is_trusted(value, tmp_path):
         tracemalloc.stop()
 
 
+@pytest.mark.long
 def test_every_cut_is_noticed():
     for size in range(len(ALL)):
         assert f"ends too early, at byte {size}:" in error_of(ALL[:size])

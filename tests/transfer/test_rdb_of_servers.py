@@ -25,7 +25,7 @@ from quorate.protocol.replies import OK
 from quorate.transfer.rdb import read_dump, read_records
 from quorate.transfer.records import LibraryRecord
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 BUILD = Path(__file__).parents[2] / "build"
 PROGRAMS = {

@@ -56,6 +56,7 @@ def keys_of(machine, databases):
     return keys_of_server(connection.execute, databases)
 
 
+@pytest.mark.long
 def test_all_types_in_all_sizes():
     server = Server()
     fill(Connection(server.write).execute)
@@ -80,6 +81,7 @@ def test_a_string_of_several_sections_is_one_record():
     assert keys_in(records_of(iter(sections_of(server)))) == keys_of(server.machine, [0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
 def test_states_of_every_released_level(level):
     max_value_bytes, limits = SETTINGS["small"]

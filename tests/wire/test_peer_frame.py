@@ -17,6 +17,7 @@ def read_all(reader, data):
     return frames
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.sampled_from(FrameKind), st.binary(max_size=50)), max_size=6),
     st.integers(1, 70),
@@ -82,6 +83,7 @@ def test_large_frame_in_small_chunks():
     assert reader.next_frame(len(body)) == (FrameKind.MESSAGE, body)
 
 
+@pytest.mark.long
 @given(st.binary(max_size=100))
 def test_any_bytes_are_handled(data):
     with contextlib.suppress(FrameError):

@@ -104,6 +104,7 @@ def test_heartbeats_pass_large_messages(speed):
     assert line.arrived[1] < 1.2 * MIB / speed * SECOND_US + 20_000
 
 
+@pytest.mark.long
 def test_long_distance_keeps_speed():
     line = Line(bytes_per_s=1000 * MBIT, latency_us=50_000)
     line.send(*[entries(number, MIB) for number in range(1, 41)])

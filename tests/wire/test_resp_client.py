@@ -154,6 +154,7 @@ def test_large_reply_in_small_chunks():
     assert parse(chunks, ReplyLimits()) == ([[value, value]], None)
 
 
+@pytest.mark.long
 @given(st.lists(st.one_of(st.binary(), st.text(), st.integers()), min_size=1, max_size=9))
 def test_server_reads_encoded_command(arguments):
     received = RequestParser(RequestLimits()).receive(encode_command(*arguments))
@@ -179,6 +180,7 @@ def plain(reply):
             return reply
 
 
+@pytest.mark.long
 @given(st.lists(nested, max_size=6), st.lists(st.integers(0, 500), max_size=5))
 def test_replies_in_any_chunks(sent, places):
     data = b"".join(encode_reply(reply, 2) for reply in sent)

@@ -102,6 +102,7 @@ def outcome(split, line):
         return None
 
 
+@pytest.mark.long
 @given(st.text(alphabet="ab \t\v\r\"'\\xnf0", max_size=24).map(str.encode))
 def test_split_inline_agrees_with_twin(line):
     assert outcome(split_inline, line) == outcome(plain_words, line)

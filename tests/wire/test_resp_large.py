@@ -70,6 +70,7 @@ def test_too_large_request_is_skipped(split):
         assert parse(split(data * 2)) == ([[b"PING"], reason, [b"PING"]] * 2, None)
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(
     st.lists(st.sampled_from([([b"PING"], None), *((w, None) for w in LARGE_REQUESTS), *REFUSED])),

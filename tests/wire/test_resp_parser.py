@@ -313,12 +313,14 @@ streams = st.lists(st.one_of(commands, commands, noise), max_size=8).map(b"".joi
 places = st.lists(st.integers(0, 4000), max_size=6)
 
 
+@pytest.mark.long
 @given(st.lists(commands, max_size=12), places)
 def test_commands_in_any_chunks(sent, where):
     data = b"".join(sent)
     assert parse(cut(data, where)) == plain_parse(data)
 
 
+@pytest.mark.long
 @given(streams, places)
 def test_any_bytes_agree_with_twin(data, where):
     expected = plain_parse(data)
@@ -326,6 +328,7 @@ def test_any_bytes_agree_with_twin(data, where):
     assert parse(cut(data, where)) == expected
 
 
+@pytest.mark.long
 @given(streams, st.integers(0, 4000), st.integers(0, 20))
 def test_lines_give_leading_requests_of_the_byte_loop(data, length, max_arguments):
     data, by_lines, by_bytes = data[:length], [], []
@@ -340,11 +343,13 @@ def test_lines_are_split_up_to_a_line_break_in_an_argument():
     assert requests == [[b"SET", b"\n\r", b""]] * 2
 
 
+@pytest.mark.long
 @given(streams)
 def test_any_bytes_one_by_one(data):
     assert parse(one_by_one(data)) == plain_parse(data)
 
 
+@pytest.mark.long
 @given(commands, st.integers(0, 10**6), st.integers(0, 255))
 def test_changed_byte_agrees_with_twin(data, place, value):
     changed = bytearray(data + PING)

@@ -85,6 +85,7 @@ replies = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(replies, st.sampled_from([2, 3]))
 def test_hiredis_reads_encoded_replies(reply, version):
     reader = hiredis.Reader()

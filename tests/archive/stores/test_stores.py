@@ -33,6 +33,7 @@ def names(store, folder="", after=""):
     return [each.name for each in store.objects(folder, after=after)]
 
 
+@pytest.mark.long
 def test_new_store_is_empty(store):
     assert (store.folders(), names(store), names(store, "a/b/")) == ([], [], [])
     assert store.read("a/b") is None
@@ -42,10 +43,12 @@ def test_new_store_is_empty(store):
         pass
 
 
+@pytest.mark.long
 def test_location_has_the_name(store):
     assert store.location("a/b") == f"{store.location('')}/a/b"
 
 
+@pytest.mark.long
 def test_put_replaces(store):
     for data in (b"first", bytes(range(256)), b"", b"x"):
         put(store, "a/b", data)
@@ -57,6 +60,7 @@ def test_put_replaces(store):
     assert store.read("a") is None
 
 
+@pytest.mark.long
 def test_names_may_have_any_printable_character(store):
     name = "a b+c%20/" + "".join(map(chr, range(32, 127))).replace("/", "")
     put(store, name)
@@ -67,6 +71,7 @@ def test_names_may_have_any_printable_character(store):
     assert names(store) == []
 
 
+@pytest.mark.long
 def test_objects_come_in_the_order_of_whole_names(store):
     for name in reversed(NAMES):
         put(store, name)
@@ -77,6 +82,7 @@ def test_objects_come_in_the_order_of_whole_names(store):
             assert names(store, folder, after) == expected, (folder, after)
 
 
+@pytest.mark.long
 def test_remove_leaves_the_others(store):
     for name in ("a/b/1", "a/b/2", "c/d/1"):
         put(store, name)
@@ -84,6 +90,7 @@ def test_remove_leaves_the_others(store):
     assert (store.folders(), names(store)) == (["a"], ["a/b/2"])
 
 
+@pytest.mark.long
 def test_large_object_is_read_in_any_order(store):
     data = random.Random(1).randbytes(PART_BYTES + 1_000_003)
     put(store, "a/large", data)
@@ -94,6 +101,7 @@ def test_large_object_is_read_in_any_order(store):
             assert opened.read_at(offset, length) == data[offset : offset + length]
 
 
+@pytest.mark.long
 def test_versions_are_never_mixed(store):
     put(store, "a/b", b"1" * 1_000_000)
     with store.open("a/b") as opened:
@@ -119,6 +127,7 @@ class FailingSource:
         raise self._error
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [10, PART_BYTES + 1])
 def test_put_that_fails_changes_nothing(store, size):
     put(store, "a/b", b"old")
@@ -129,6 +138,7 @@ def test_put_that_fails_changes_nothing(store, size):
     assert list(store.objects("")) == [("a/b", 3)]
 
 
+@pytest.mark.long
 def test_threads_see_whole_objects(store):
     versions = [bytes([number]) * 20_000 for number in range(4)]
 

@@ -27,7 +27,7 @@ from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 
 __all__ = ["bucket", "minio"]
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 VALUE = random.Random(1).randbytes(3_000_000)
 MIDDLE = 1_000_000
@@ -121,7 +121,6 @@ def test_pipe_gets_only_the_backup(server):
     assert (failed.returncode, failed.stdout) == (ExitStatus.UNAVAILABLE, b"")
 
 
-@pytest.mark.long
 def test_bucket_takes_a_backup_and_gives_it_back(server, bucket):
     named = f"{bucket.location}/b.tar"
     assert quorate("backup", named, "--servers", server).returncode == 0
@@ -147,7 +146,6 @@ def test_names_that_are_no_files(server, tmp_path, monkeypatch):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long
 def test_file_that_cannot_grow_leaves_the_old_backup(server, tmp_path):
     path = tmp_path / "b.tar"
     path.write_bytes(b"old")
@@ -158,7 +156,6 @@ def test_file_that_cannot_grow_leaves_the_old_backup(server, tmp_path):
     assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"old"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_leaves_no_file(single, tmp_path, number):
     in_the_middle, may_go_on = threading.Event(), threading.Event()
@@ -182,7 +179,6 @@ def test_signal_leaves_no_file(single, tmp_path, number):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long
 def test_progress_on_a_terminal(server, tmp_path):
     ours, theirs = pty.openpty()
     command = [*QUORATE, "backup", tmp_path, "--servers", server]
@@ -218,7 +214,6 @@ def test_next_server_is_tried_if_a_download(single, server, tmp_path, fault):
     assert values_in(saved.path.read_bytes(), "k") == [VALUE]
 
 
-@pytest.mark.long
 def test_download_that_always_breaks_is_not_repeated_for_ever(single, tmp_path):
     with relay(single.address(1), after_bytes=MIDDLE, then=lambda _: b"") as address:
         assert f"{address} did not answer" in str(failure([address], tmp_path))

@@ -137,6 +137,7 @@ def test_a_lack_of_memory_asks_for_more(tmp_path):
     assert "Try it with more memory first" in error_of(planted("export", "--from", data))
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_a_failure_after_the_check_shows_no_value_and_can_be_repeated(tmp_path, monkeypatch):
     data = directory_with(tmp_path, "SETRANGE k 0 x", "SETRANGE k 0 secret")

@@ -66,6 +66,7 @@ def test_without_force_it_only_shows(recover, data_dir, arguments):
     assert lines[-1] == "Nothing was changed."
 
 
+@pytest.mark.long
 def test_force_makes_a_new_cluster(recover):
     ended = recover(FORCE, *NEW_CLUSTER)
     assert (ended.returncode, ended.stderr) == (0, b"")
@@ -78,6 +79,7 @@ def test_force_makes_a_new_cluster(recover):
     assert shown[4].split() == ["2", "voter", "127.0.0.1:2", "127.0.0.1:1"]
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize(
     ("client", "needs_it"), [("127.0.0.1:1", False), ("localhost:1", False), ("10.0.0.2:1", True)]
@@ -94,6 +96,7 @@ def test_the_printed_start_command_works(recover, data_dir, client, *, needs_it)
     assert b"insecure" not in ended.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "status", "words"),
     [

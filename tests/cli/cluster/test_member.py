@@ -12,7 +12,7 @@ from tests.support.machines import Machines
 from quorate.admin.errors import ExitStatus
 from quorate.wire.announcement import LEVELS
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 HEADINGS = ["id", "role", "client", "peer", "lacks", "silent", "data", "id"]
 NO_SERVER = "127.0.0.1:1"
@@ -102,7 +102,6 @@ def test_there_is_no_level_to_raise(cluster):
     )
 
 
-@pytest.mark.long
 def test_all_changes_of_one_member(cluster):
     one, two = cluster.running
     new = start_new_node(cluster, 3)
@@ -132,7 +131,6 @@ def test_all_changes_of_one_member(cluster):
     new.stop()
 
 
-@pytest.mark.long
 def test_rejoin_of_a_new_node(cluster):
     new = start_new_node(cluster, 3)
     assert cluster.member("rejoin", new.client) == "node 3 is a voter"
@@ -164,7 +162,6 @@ def test_transfer_without_an_id(cluster):
     assert cluster.member("transfer").startswith(f"node {other.node} leads term ")
 
 
-@pytest.mark.long
 def test_waiting_for_restarted_nodes(cluster):
     one, two = cluster.running
     new = start_new_node(cluster, 3)

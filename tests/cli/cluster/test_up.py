@@ -20,7 +20,7 @@ from quorate.runtime.net.local_ports import reserve
 from quorate.tools.local_cluster.cluster import HTTP_PORT_DISTANCE
 from quorate.wire.announcement import LEVELS
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def wait_until_ended(directory):
@@ -38,7 +38,6 @@ def run_once(directory, *options):
         running.stop()
 
 
-@pytest.mark.long
 def test_stop_and_start_again(tmp_path):
     directory, base_port = tmp_path / "new" / "cluster", free_base_port()
     servers = ",".join(f"127.0.0.1:{base_port + node}" for node in range(3))
@@ -63,7 +62,6 @@ def test_stop_and_start_again(tmp_path):
         wait_until_ended(directory)
 
 
-@pytest.mark.long
 def test_max_raft_state_reaches_the_nodes(tmp_path):
     options = ("--base-port", free_base_port(), "--nodes", 1, "--max-raft-state", "1KiB")
     with up("--dir", tmp_path, *options) as running:
@@ -80,7 +78,6 @@ def test_max_raft_state_reaches_the_nodes(tmp_path):
         eventually(has_short_log, "a snapshot has replaced the log")
 
 
-@pytest.mark.long
 def test_new_cluster_has_the_latest_level(tmp_path):
     options = ("--base-port", free_base_port(), "--nodes", 1)
     with up("--dir", tmp_path, *options) as running:
@@ -89,7 +86,6 @@ def test_new_cluster_has_the_latest_level(tmp_path):
         running.stop()
 
 
-@pytest.mark.long
 def test_dead_nodes_are_reported_and_started_again(tmp_path):
     with up("--dir", tmp_path, "--base-port", free_base_port()) as running:
         servers = f"--servers={running.wait_until_ready()}"
@@ -110,7 +106,6 @@ def test_dead_nodes_are_reported_and_started_again(tmp_path):
         assert running.wait() == (1, "quorate: error: all nodes have ended\n")
 
 
-@pytest.mark.long
 def test_nodes_end_with_a_killed_parent(tmp_path):
     with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as running:
         running.wait_until_ready()
@@ -121,7 +116,6 @@ def test_nodes_end_with_a_killed_parent(tmp_path):
         wait_until_ended(tmp_path)
 
 
-@pytest.mark.long
 def test_no_node_can_start(tmp_path):
     run_once(tmp_path, "--nodes", 1)
     segment = next((tmp_path / "node-1" / "data").glob("*.wal"))
@@ -131,7 +125,6 @@ def test_no_node_can_start(tmp_path):
         assert running.wait() == (1, "quorate: error: all nodes have ended\n")
 
 
-@pytest.mark.long
 def test_a_restored_directory_is_served(tmp_path):
     """An empty cluster was begun inside it."""
     base_port, restored = free_base_port(), tmp_path / "restored"
@@ -215,7 +208,6 @@ def test_a_directory_that_cannot_be_created(tmp_path):
     assert "Not a directory" in error
 
 
-@pytest.mark.long
 def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
     """It was said to have no leader."""
     for name in ("TLS_DIR", "PASSWORD", "ADMIN_PASSWORD"):
@@ -231,7 +223,6 @@ def test_cluster_that_gets_a_password(tmp_path, monkeypatch):
         second.stop()
 
 
-@pytest.mark.long
 def test_page_is_served_even_if_its_usual_port_is_taken(tmp_path):
     base_port = free_base_port()
     with contextlib.ExitStack() as stack:

@@ -40,6 +40,7 @@ def serve(directory):
     )
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("command", ["serve", "up"])
 def test_a_read_only_file_system(tmp_path, command):
@@ -50,6 +51,7 @@ def test_a_read_only_file_system(tmp_path, command):
     assert "Read-only file system. The file system is mounted read-only: mount it" in line
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_a_full_file_system(tmp_path):
     line = error_of(serve(tmp_path), root=f"mount -t tmpfs -o size=1m none {tmp_path}")
@@ -57,6 +59,7 @@ def test_a_full_file_system(tmp_path):
     assert "free some space" in line
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_a_limit_on_file_sizes(tmp_path):
     line = error_of(f"ulimit -f 100; {serve(tmp_path)}")

@@ -21,7 +21,7 @@ from quorate.storage.store import Store
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.announcement import LEVELS
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 class Node:
@@ -118,7 +118,6 @@ def test_join_contradicts_other_options(node, arguments, text):
     assert text in refused
 
 
-@pytest.mark.long
 def test_a_damaged_log(node):
     node.initialize()
     segment = next(node.directory.glob("*.wal"))
@@ -167,7 +166,6 @@ def test_contradicting_options(node):
     assert not node.directory.exists()
 
 
-@pytest.mark.long
 def test_errors_name_the_origin_of_a_value(node, tmp_path, monkeypatch):
     monkeypatch.setenv("QUORATE_HEARTBEAT_MS", "soon")
     assert "from the environment variable QUORATE_HEARTBEAT_MS" in refusal(
@@ -179,7 +177,6 @@ def test_errors_name_the_origin_of_a_value(node, tmp_path, monkeypatch):
     assert f"from the configuration file {config}" in text
 
 
-@pytest.mark.long
 def test_missing_and_unknown_options(node):
     assert "Missing option '--id'" in refusal("serve", f"--data-dir={node.directory}", status=2)
     assert "No such option" in refusal(*node.arguments, "--colour=red", status=2)
@@ -195,7 +192,6 @@ main()
 """
 
 
-@pytest.mark.long
 def test_data_of_a_later_level(node):
     later_release = [sys.executable, "-P", "-c", LATER_RELEASE]
     begun = subprocess.Popen(
@@ -219,7 +215,6 @@ def is_answered(client):
         return False
 
 
-@pytest.mark.long
 def test_python_without_assertions(node):
     ended = subprocess.run(
         [sys.executable, "-O", "-m", "quorate.cli", *node.arguments, "--initialize=c"],

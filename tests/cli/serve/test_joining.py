@@ -12,7 +12,7 @@ from tests.support.running import HANG_S, QUORATE, Lines
 from quorate.runtime.net.local_ports import free_ports
 from quorate.tools.local_cluster.cluster import LocalCluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 OWN = "its own address"
 
@@ -85,7 +85,6 @@ def test_an_address_of_another_program(join):
         assert f"{address} is no node of Quorate: something else answers there" in line
 
 
-@pytest.mark.long
 def test_a_peer_address(join, cluster):
     peer = cluster.members[0].peer
     line = join(peer).log.wait_for("WARNING")
@@ -100,7 +99,6 @@ def test_a_cluster_without_a_leader(join, tmp_path):
         assert f"cluster {cluster.cluster_id} has no leader now" in node.log.wait_for("no leader")
 
 
-@pytest.mark.long
 def test_a_cluster_that_starts_later(join, tmp_path):
     with LocalCluster.create(tmp_path / "cluster", nodes=1) as cluster:
         node = join(cluster.servers[0])

@@ -11,7 +11,7 @@ from tests.support.running import HANG_S, QUORATE, Lines, quorate
 from quorate.runtime.net.local_ports import free_ports
 from quorate.server.process.log_lines import json_line, text_line
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def parse(line):

@@ -90,6 +90,7 @@ def test_texts_keep_their_lines():
 strings = st.binary() | st.text().map(lambda text: text.encode(errors="surrogatepass"))
 
 
+@pytest.mark.long
 @given(strings)
 def test_shown_strings_can_be_typed(value):
     (shown,) = format_reply(value)

@@ -107,6 +107,7 @@ def test_empty_history_is_an_error(quorate, content):
     assert ended.stderr.startswith(b"quorate: error: - holds no operation, so there is nothing to")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["latin-1", "cp437", "ascii", "utf-16"])
 def test_output_fits_any_encoding(encoding):
     lines = [line("put", "ü", 1, 2, key="k€é"), line("get", None, 3, 4, key="k€é")]

@@ -74,6 +74,7 @@ def test_value_is_compared_with_replies(known, value, tally):
     assert tally.is_clean == (tally == WrongAppends())
 
 
+@pytest.mark.long
 @given(st.integers(1, 50), st.data())
 def test_each_lost_or_doubled_append_is_found(sent, data):
     known = record(sent=sent)

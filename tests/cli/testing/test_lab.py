@@ -143,6 +143,7 @@ def test_every_variant_has_a_heading():
 # --------------------------------------------------------------------- the record
 
 
+@pytest.mark.long
 def test_recorded_outcome_is_not_run_again(run_lab, tmp_path):
     path = tmp_path / "record"
     with Record(path) as record:
@@ -247,6 +248,7 @@ def judge_until_pipe_closes(pipe, _histories):
     return Judgement(operations=0, failure=f"judged by process {os.getpid()}", details="")
 
 
+@pytest.mark.long
 def test_other_process_judges_during_next_test(tmp_path):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
@@ -266,6 +268,7 @@ def test_other_process_judges_during_next_test(tmp_path):
     assert int(judged[1]) != os.getpid()
 
 
+@pytest.mark.long
 def test_interruption_does_not_wait_for_judge(tmp_path):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)

@@ -28,6 +28,7 @@ def test_summary_of_several_runs():
     assert result.output.endswith("\nPASS\n")
 
 
+@pytest.mark.long
 def test_page_is_written(tmp_path):
     page = tmp_path / "run.html"
     result = run_swarm(
@@ -38,6 +39,7 @@ def test_page_is_written(tmp_path):
     assert "seed 5" in page.read_text("utf-8")
 
 
+@pytest.mark.long
 def test_unwritable_page_is_an_error(tmp_path):
     page = tmp_path / "missing" / "run.html"
     result = run_swarm(
@@ -46,6 +48,7 @@ def test_unwritable_page_is_an_error(tmp_path):
     assert "cannot write the page" in str(result.exception)
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_failed_run_is_reduced_and_replayed(monkeypatch):
     raft_plants.vote_not_persisted(monkeypatch)

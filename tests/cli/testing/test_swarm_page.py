@@ -398,6 +398,7 @@ def test_dropped_messages_are_mentioned(shown):
     assert "Left out of this long run: messages before 4.0 s." in browser.text("#note")
 
 
+@pytest.mark.long
 def test_texts_are_not_html(shown):
     evil = "</script><script>document.title = 'broken'</script><b id=injected>/*page.css*/"
     recording = msgspec.structs.replace(

@@ -63,6 +63,7 @@ async def test_node_ends_until_its_disk_is_repaired(cluster):
     assert cluster.errors == []
 
 
+@pytest.mark.long
 @pytest.mark.processes
 async def test_unexpected_exit_is_recorded(cluster):
     await cluster.stop_node(TWO)

@@ -9,6 +9,7 @@ from quorate.client.core.clerk.deadlines import DeadlineHeap, deadline_after
 TICKETS = st.integers(min_value=1, max_value=300)
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

@@ -11,6 +11,7 @@ import random
 from collections import Counter, deque
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import IDENTITY
@@ -257,6 +258,7 @@ class World:
             self.execute_delayed()
 
 
+@pytest.mark.long
 @given(seed=st.integers(min_value=0, max_value=2**32))
 @settings(max_examples=200, deadline=None)
 def test_outcomes_are_true(seed):
@@ -276,6 +278,7 @@ def test_outcomes_are_true(seed):
                 raise AssertionError(other)
 
 
+@pytest.mark.long
 @given(seed=st.integers(min_value=0, max_value=2**32))
 @settings(max_examples=200, deadline=None)
 def test_reads_are_final(seed):

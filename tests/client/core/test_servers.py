@@ -215,6 +215,7 @@ def test_older_list_of_survivors():
 # --------------------------------------------------------------------- every round
 
 
+@pytest.mark.long
 @given(data=st.data())
 def test_every_server_has_a_turn(data):
     """Whatever the Clerk has learned and tried before, it skips no server for ever."""

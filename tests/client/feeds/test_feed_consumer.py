@@ -33,6 +33,7 @@ def results(driver, consumer):
     return driver.server.read("GET", "results") or b""
 
 
+@pytest.mark.long
 @few_examples
 @given(st.lists(st.sampled_from([0, 0, 1, 1, "write", "write", "restart", "flush"]), min_size=15))
 @example([0, "write", "flush"])

@@ -47,6 +47,7 @@ class History:
         return name, key, str(next(self._numbers)).ljust(length)
 
 
+@pytest.mark.long
 @few_examples
 @given(
     st.lists(st.lists(single_writes, max_size=3), min_size=8, max_size=25), st.sampled_from([4, 99])

@@ -153,6 +153,7 @@ def live(seed):
     assert driver.call("GET k") == [value]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_replies_are_those_of_one_server_without_faults(seed):
     live(seed)

@@ -102,6 +102,7 @@ def test_bad_commands(cluster, request_, error):
         assert client.call("PING") == b"PONG"
 
 
+@pytest.mark.long
 def test_the_largest_key_and_value(cluster):
     key, value = b"k" * 64 * 1024, b"v" * 16 * MIB
     with cluster.connect(cluster.nodes[0]) as client:
@@ -207,6 +208,7 @@ def test_writes_without_a_majority(start_cluster):
 # --------------------------------------------------------------------- broken connections
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ending", ["close", "reset"])
 def test_a_broken_pipeline(cluster, node, ending):
     key = f"vanished-{node}-{ending}"
@@ -224,6 +226,7 @@ def test_a_broken_pipeline(cluster, node, ending):
         assert "".join(f"{n};" for n in range(3_000)).encode().startswith(value)
 
 
+@pytest.mark.long
 def test_a_half_closed_connection(cluster, node):
     with cluster.connect(node) as client:
         client.call("DEL", "half")

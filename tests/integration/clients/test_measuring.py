@@ -4,7 +4,7 @@ import pytest
 import redis
 from tests.monitoring.promtool import samples
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 SERVE_OPTIONS = ("--enable-debug-command",)
 
 

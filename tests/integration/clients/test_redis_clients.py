@@ -15,7 +15,7 @@ import redis.asyncio
 import redis.sentinel
 from tests.support.eventually import HANG_S
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 needs_redis_cli = pytest.mark.skipif(
     shutil.which("redis-cli") is None, reason="redis-cli is not installed (redis-tools)"
@@ -56,7 +56,6 @@ def test_all_nodes_serve_the_same_data(shared_cluster):
     assert redis_cli(c, "GET", "cli") == "ab\n"
 
 
-@pytest.mark.long
 @needs_redis_cli
 def test_redis_cli_in_both_protocols(shared_cluster, node):
     port = shared_cluster.port(node)
@@ -140,7 +139,6 @@ def test_inline_commands(shared_cluster, node):
 # --------------------------------------------------------------------- redis-py
 
 
-@pytest.mark.long
 def test_redis_py_finds_a_living_node_by_sentinel(shared_cluster):
     closed = socket.socket()  # bound, but it does not listen
     closed.bind(("127.0.0.1", 0))
@@ -248,7 +246,6 @@ async def test_redis_py_for_asyncio(shared_cluster, node):
 # --------------------------------------------------------------------- redis-benchmark
 
 
-@pytest.mark.long
 @needs_redis_benchmark
 def test_redis_benchmark(shared_cluster, node):
     port = str(shared_cluster.port(node))

@@ -10,7 +10,7 @@ from tests.support.eventually import eventually
 
 from quorate.wire.announcement import LEVELS
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 @pytest.fixture
@@ -41,7 +41,6 @@ def test_all_data_and_the_level_are_kept(node, answers):
     check_everything(node, answers)
 
 
-@pytest.mark.long
 def test_the_release_opens_the_directory_again(node, answers, release_of_level_6):
     """This code has written a snapshot into it, and entries behind that."""
     start(node, answers)
@@ -54,7 +53,6 @@ def test_the_release_opens_the_directory_again(node, answers, release_of_level_6
     check_everything(node, answers)
 
 
-@pytest.mark.long
 def test_all_data_is_kept_at_the_next_level(node, answers):
     node.program = NEXT_RELEASE
     start(node, answers)

@@ -61,6 +61,7 @@ def check_locks_and_feeds_continue(node, answers):
             assert [change.value for change in changes] == [b"value"]
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_node_starts_on_the_directory(node, answers):
     unpack(DATA, node.directory)
@@ -86,6 +87,7 @@ def test_cluster_is_restored(machines, node, stored, answers, source):
     check_locks_and_feeds_continue(node, answers)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["data", "backup.tar", "archive"])
 def test_last_token_is_kept(stored, answers, source):
     """A running node cannot show this: its next token is at least the date."""
@@ -93,6 +95,7 @@ def test_last_token_is_kept(stored, answers, source):
         assert replay_source(opened, None).machine.last_token == int(answers["last_token"])
 
 
+@pytest.mark.long
 def test_archive_is_whole_and_has_the_digests_of_its_node(stored, answers):
     with open_source(str(stored / "archive")) as reader:
         for index, digest in answers["digests"]:

@@ -15,7 +15,7 @@ from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 @pytest.fixture
@@ -104,7 +104,6 @@ def test_members_and_removed_nodes(machines, node, answers):
         eventually(partial(is_logged, node, refusal), refusal)
 
 
-@pytest.mark.long
 def test_new_members(machines, node, answers):
     newcomer = machines.new(6)
     machines.join(newcomer)

@@ -241,6 +241,7 @@ def check_once_storm(cluster, *, leader_deaths):
     print(f"{len(ledger.acknowledged)} acknowledged, {again} of them sent more than once")
 
 
+@pytest.mark.long
 def test_once(healed_cluster):
     check_once_storm(healed_cluster, leader_deaths=2)
 

@@ -13,10 +13,9 @@ from tests.support.soak import first_in_ci
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("nodes", first_in_ci(3, 1))
 def test_signals_that_end_nothing(machines, nodes):
     first, *_ = founders = machines.found(nodes)
@@ -33,7 +32,6 @@ def test_signals_that_end_nothing(machines, nodes):
     assert machines.running == founders
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "number",
     [

@@ -14,12 +14,11 @@ from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
 from quorate.tools.local_cluster.cluster_file import ClusterFile
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 QUORATE = (sys.executable, "-m", "quorate.cli")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("nodes", first_in_ci(3, 5))
 def test_a_cluster_with_stuck_logs(machines, nodes):
     logs = {}
@@ -92,7 +91,6 @@ def test_closed_standard_streams(tmp_path):
         node.wait()
 
 
-@pytest.mark.long
 def test_a_stuck_terminal(tmp_path):
     terminal = StuckOutput(tmp_path / "terminal")
     ports = free_ports(6)

@@ -19,7 +19,7 @@ from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
 from quorate.wire.peer_hello import PROTOCOL_VERSION, Hello
 from quorate.wire.peer_link import MAGIC, PeerConnection
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SERVE_OPTIONS = PATIENT_FOLLOWERS
 
@@ -78,7 +78,6 @@ def check_refusal(cluster, sent, *expected):
         assert client.call("SET", "k", "v") == b"OK"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("garbage", "why"),
     [
@@ -181,7 +180,6 @@ def links_of(cluster):
     return [link for status in cluster.statuses().values() for link in status.links]
 
 
-@pytest.mark.long
 def test_a_flood_of_connections(start_cluster):
     cluster = start_cluster()
     restarted, *others = cluster.nodes
@@ -224,7 +222,6 @@ def initialized_again(cluster, node):
         process.wait()
 
 
-@pytest.mark.long
 def test_a_wiped_node_is_refused(start_cluster):
     """After a power failure it is started first, when no other node can tell that it was wiped."""
     cluster = start_cluster(serve_options=PATIENT_FOLLOWERS)

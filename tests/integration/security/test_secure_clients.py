@@ -23,7 +23,7 @@ from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.tools.local_cluster.cluster import LocalCluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 NODE_MODULES = Path(__file__).parents[3] / "build/node/node_modules"
 
@@ -100,7 +100,6 @@ def test_one_bad_certificate_fails_no_call(cluster, ca):
         clerk.put("app:k", "v")
 
 
-@pytest.mark.long
 def test_node_without_tls_and_password(tmp_path):
     with serving(tmp_path, nodes=1) as plain:
         both_clerks_raise(TlsError, "does not speak TLS", plain.servers, tls=True)
@@ -124,7 +123,6 @@ def both_redis_clients_fail(server, **options):
         asyncio.run(ping())
 
 
-@pytest.mark.long
 def test_node_that_asks_for_certificates(tmp_path):
     with serving(tmp_path, nodes=1, secure=True, serve_options=["--tls-auth-clients"]) as strict:
         ca = strict.tls_dir / "ca.crt"
@@ -149,7 +147,6 @@ def run(cluster, line, **changes):
     return quorate(*line.split(), env=environment, stdin=b"ACL WHOAMI\n")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "output"),
     [
@@ -170,7 +167,6 @@ def test_command(cluster, line, output):
     assert advice in error_of(run(cluster, f"{line} --tls", TLS_DIR=""))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "password", "status", "advice"),
     [
@@ -188,7 +184,6 @@ def test_wrong_login(cluster, line, password, status, advice):
     assert b"secret" not in ended.stderr
 
 
-@pytest.mark.long
 def test_a_node_without_a_majority_answers_its_administrator(tmp_path):
     with serving(tmp_path, secure=True) as cluster:
         CertificateAuthority(cluster.tls_dir).renew("node-1", days=29)
@@ -202,7 +197,6 @@ def test_a_node_without_a_majority_answers_its_administrator(tmp_path):
         assert b"without a leader" in run(cluster, "status", PASSWORD="wrong").stderr
 
 
-@pytest.mark.long
 def test_new_node_knows_only_the_default_user(cluster, tmp_path):
     """The command waited for a minute, and advised to start the node that was running."""
     set_user(cluster, "operator on >secret +@quorate")
@@ -236,7 +230,6 @@ def test_shell_repeats_its_last_login(cluster, login):
         assert shell.execute(whoami) == b"typist"
 
 
-@pytest.mark.long
 def test_commands_that_cert_prints_start_a_cluster(tmp_path):
     addresses = iter(f"{LOOPBACK}:{port}" for port in free_ports(6))
     members = [f"--member={node}={next(addresses)},{next(addresses)}" for node in (1, 2, 3)]

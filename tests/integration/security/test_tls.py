@@ -18,7 +18,7 @@ from quorate.runtime.net.local_ports import LOOPBACK
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 def found(machines, authority, count, *options):
@@ -117,7 +117,6 @@ def test_bad_files_leave_the_former_ones_in_use(node, authority):
     path.write_bytes(good)
 
 
-@pytest.mark.long
 def test_certificates_of_clients(machines, tmp_path):
     authority = CertificateAuthority.create(tmp_path / "certs")
     (node,) = found(machines, authority, 1, "--tls-auth-clients")
@@ -132,7 +131,6 @@ def test_certificates_of_clients(machines, tmp_path):
         client.call(b"PING")
 
 
-@pytest.mark.long
 def test_a_node_without_tls_ends_a_handshake_at_once(machines, authority):
     (node,) = machines.found(1)
     with pytest.raises(ssl.SSLError):

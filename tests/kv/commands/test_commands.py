@@ -123,6 +123,7 @@ def run_twin(twin, words):
     return reply
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [1, 2])
 @given(steps=st.lists(st.tuples(writes, st.booleans()), max_size=30))
 def test_same_as_a_dict(level, steps):

@@ -31,6 +31,7 @@ def restore(server, *words):
     return server.write(*logged(*words))
 
 
+@pytest.mark.long
 def test_every_value_survives_and_has_the_same_bytes_after_a_restart():
     server, copy = Server(), Server()
     fill(Connection(server.write).execute)
@@ -124,6 +125,7 @@ def test_log_is_not_trusted(rest):
     assert Server().write("RESTORE", "k", 0, *rest) == BAD_DATA
 
 
+@pytest.mark.long
 def test_work_and_memory_are_limited():
     server, payload = Server(), dump_list(60_000, [b"x"] * 60_000)
     assert restore(server, "k", 0, payload) is OK

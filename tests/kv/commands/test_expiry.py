@@ -119,6 +119,7 @@ def test_last_of_many_expired_keys_are_freed_a_few_at_a_time(server, monkeypatch
     assert steps == -(-MAX_FREED // LAST_TAKEN)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [500, 20_000])
 def test_random_key_among_many_expired_ones(count):
     keyspace = Keyspace()

@@ -85,6 +85,7 @@ def test_random_fields_skip_expired_ones(backlog):
     assert all(field.startswith(b"k") for field in fields)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["HSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT"])
 def test_expired_field_begins_anew(backlog, name):
     for key in ("h", "gone"):
@@ -100,6 +101,7 @@ def test_expired_field_cannot_be_revived(backlog):
     assert backlog.read("EXISTS", "h") == backlog.write("DEL", "h") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words", [("APPEND", 1), ("INCR",), ("SET", 1, "KEEPTTL"), ("SETNX", 1), ("SADD", 1)]
 )

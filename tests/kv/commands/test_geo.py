@@ -44,6 +44,7 @@ def test_distances_may_replace_their_source(server):
     assert server.read("TTL", "a") == -1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("server", [6], indirect=True)
 def test_search_pays_only_for_members_near_its_area(server):
     server.write("GEOADD", "a", *flat([(17.5 + n / 10_000, 39, n) for n in range(5000)]))
@@ -70,6 +71,7 @@ def test_each_destination_needs_the_right_to_write(text, written):
     assert set(used) == {(b"a", READ), *[(key, WRITE) for key in written]}
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 class TestLikeRedis:
     @few_examples

@@ -74,6 +74,7 @@ def test_snapshot_with_long_fields(fields):
     assert server.restored(sections).machine.digest() == server.machine.digest()
 
 
+@pytest.mark.long
 def test_copy_of_a_very_large_hash_is_refused():
     server = Server(6)
     for first in range(0, 100_001, 50_000):
@@ -164,7 +165,7 @@ class Life(RuleBasedStateMachine):
         assert copy.machine.digest() == self.server.machine.digest()
 
 
-TestLife = Life.TestCase
+TestLife = pytest.mark.long(Life.TestCase)
 TestLife.settings = settings(few_examples, stateful_step_count=30)
 
 

@@ -37,6 +37,7 @@ def test_counts_and_merges():
     assert server.read("PFCOUNT", "c") == server.read("PFCOUNT", "a", "b") == 4
 
 
+@pytest.mark.long
 def test_one_command_adds_100_000_elements():
     server = Server()
     assert server.write("PFADD", "a", *range(100_000)) == 1
@@ -87,6 +88,7 @@ def test_union_takes_the_highest_of_any_two_ranks():
     assert union([one, other]) == bytes(map(max, one, other))
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(-6, 6) | st.integers(), st.sampled_from([1, 2, 32, 33, 51]))))
 def test_strings_behave_as_an_array_of_registers(changes):
     string, twin = bytearray(EMPTY), bytearray(REGISTERS)
@@ -98,6 +100,7 @@ def test_strings_behave_as_an_array_of_registers(changes):
     assert is_dense(string) == (max(twin) > 32)
 
 
+@pytest.mark.long
 @given(
     st.binary(), st.sampled_from([["PFADD", "a", *range(9)], ["PFMERGE", "a"], ["PFCOUNT", "a"]])
 )
@@ -109,6 +112,7 @@ def test_any_string_is_accepted_or_left_unchanged(body, words):
         assert server.read("GET", "a") == HEADER + body
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 class TestLikeRedis:
     @pytest.mark.long

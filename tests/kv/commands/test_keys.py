@@ -26,6 +26,7 @@ def server(request):
     return server
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("pattern", "found"), [("*", 20_000), ("key:1*", 11_111), ("key:1*9", 0)])
 def test_keys(server, pattern, found):
     reply = server.read("KEYS", pattern)
@@ -92,6 +93,7 @@ def test_a_pattern_may_be_long():
         assert scanned(server, ("SCAN",), ("MATCH", pattern)) == [long + b"b"]
 
 
+@pytest.mark.long
 def test_scans_return_less_instead_of_failing():
     server, names = Server(), sorted(b"%d" % number for number in range(20_000))
     server.write("MSET", *[word for name in names for word in (name, "")])
@@ -105,6 +107,7 @@ def test_scans_return_less_instead_of_failing():
     assert len(server.machine.query(Query(COMMANDS[b"SCAN"], words, 0, 10_000))[1]) == 1_000
 
 
+@pytest.mark.long
 def test_many_keys_have_one_order_on_all_servers():
     server = Server()
     server.write("MSET", *[word for number in range(51_000) for word in (b"%d" % number, b"")])

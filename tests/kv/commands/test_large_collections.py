@@ -202,6 +202,7 @@ def peak_of(work):
         tracemalloc.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["SDIFF none", "ZINTER 5001 none"])
 def test_small_sets_are_not_all_unpacked_at_once(line):
     call = empty()
@@ -209,6 +210,7 @@ def test_small_sets_are_not_all_unpacked_at_once(line):
     assert peak_of(partial(run, call, [*line.encode().split(), *[b"s"] * 5_000])) < 4 * MIB
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["SUNION", "ZUNION 500", "SUNIONSTORE d", "ZUNIONSTORE d 500"])
 def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
     call, keys = empty(), [b"%d" % number for number in range(500)]
@@ -220,6 +222,7 @@ def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
         run(call, [*line.encode().split(), *keys])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "line", ["ZUNIONSTORE d 2 z s", "ZUNION 2 z s", "ZINTER 2 z s", "ZDIFF 2 z none", "SDIFF s t"]
 )
@@ -258,6 +261,7 @@ def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
     assert peak_of(rotate) < 200_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [40, 300])
 @pytest.mark.parametrize(
     "lines",

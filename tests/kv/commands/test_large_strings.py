@@ -61,6 +61,7 @@ LONG_COMMANDS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", LONG_COMMANDS, ids=lambda words: words[0])
 def test_long_work_is_counted_first_and_done_in_slices(sections, words):
     server, other = Server().restored(sections), Server().restored(sections)
@@ -114,6 +115,7 @@ def peak_bytes(server, *words):
         tracemalloc.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [6, 7])
 def test_temporary_memory_is_bounded_by_the_operands(level):
     """`BITOP` filled up each of 365 short strings to the length of one of 3 MB."""

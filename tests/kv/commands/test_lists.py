@@ -38,6 +38,7 @@ def with_list(*elements, **limits):
     return server
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @few_examples
 @given(

@@ -57,6 +57,7 @@ def test_subscribers_of_all_nodes_are_counted(server):
 NAMES = st.text("ab*?[]\\", max_size=4).map(str.encode)
 
 
+@pytest.mark.long
 @given(st.sets(NAMES, max_size=8), st.sets(NAMES, max_size=8), NAMES.filter(len))
 def test_index_of_patterns_finds_what_trying_each_finds(added, removed, channel):
     server = Server()

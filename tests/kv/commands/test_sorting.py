@@ -23,6 +23,7 @@ orders = st.sampled_from([(), "ALPHA", ("BY", "h*x->f", "alpha")]) | call("BY", 
 endings = st.sampled_from([*[()] * 12, "BY", "GET", "STORE", ("LIMIT", "x"), ("BY", "w*")])
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @few_examples
 @given(
@@ -132,6 +133,7 @@ def test_patterns_do_not_multiply_data_without_bound(server):
     assert server.read("EXISTS", "b") == 0
 
 
+@pytest.mark.long
 def test_a_hundred_thousand_members_are_sorted_with_patterns(server):
     server.write("RPUSH", "b", *range(100_000))
     assert server.write("SORT", "b", "BY", "w*", "GET", "w*", "STORE", "b") == 100_000

@@ -135,6 +135,7 @@ def test_a_long_name_is_refused(server, words):
 # ---------------------------------------------------------------------- work and memory
 
 
+@pytest.mark.long
 def test_a_command_at_the_ceiling_on_work_changes_nothing(server):
     fill(server, 2500)
     server.write(*READ, "STREAMS", "s", ">")

@@ -1,5 +1,6 @@
 """`Deadlines` against a sorted list of pairs."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from quorate.kv.data.deadlines import Deadlines, key_of
 times = st.integers(1, 20) | st.integers(1, NEVER - 1)
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.binary(max_size=3), times, max_size=60), times, st.integers(0, 9))
 def test_deadlines_are_like_a_sorted_list(by_key, now_ms, count):
     deadlines = Deadlines()

@@ -1,5 +1,6 @@
 """The search for the feeds of a key, beside one that tries every feed."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from quorate.kv.data.feeds.table import FeedTable
 names = st.text("ab", max_size=4).map(str.encode)
 
 
+@pytest.mark.long
 @given(prefixes=st.lists(names, max_size=10), key=names)
 def test_search_finds_the_feeds_that_cover_a_key(prefixes, key):
     feeds = [Feed(b"%d" % number, prefix, 1) for number, prefix in enumerate(prefixes)]

@@ -6,6 +6,7 @@ from collections import Counter
 from itertools import pairwise
 from zlib import crc32
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -44,6 +45,7 @@ def test_items_from_any_position():
         assert list(values.items(items[start][0])) == items[start:]
 
 
+@pytest.mark.long
 def test_each_key_is_equally_likely():
     values, rng = filled(range(60)), random.Random(1)
     drawn = Counter(values.choose(rng.randrange) for _ in range(6_000))
@@ -51,6 +53,7 @@ def test_each_key_is_equally_likely():
     assert 50 < min(drawn.values()) < max(drawn.values()) < 200
 
 
+@pytest.mark.long
 def test_keys_with_equal_hashes(monkeypatch):
     monkeypatch.setattr(hashed_dict, "crc32", lambda _key: 7)
     values = filled(range(MANY))
@@ -82,6 +85,7 @@ def test_freed_in_steps_that_become_smaller():
     assert sum(map(len, walk)) == MANY
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(
@@ -166,5 +170,5 @@ class Life(RuleBasedStateMachine):
         assert dict(all_items(self.values)) == self.twin
 
 
-TestLife = Life.TestCase
+TestLife = pytest.mark.long(Life.TestCase)
 TestLife.settings = settings(few_examples, stateful_step_count=25)

@@ -2,6 +2,7 @@
 
 import tracemalloc
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.examples import few_examples
@@ -47,6 +48,7 @@ def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes)
         assert restored.between(0, len(restored)) == copy.between(0, len(copy)) == before
 
 
+@pytest.mark.long
 def test_a_list_that_was_thinned_out_takes_little_more_than_a_pointer_for_each_element():
     tracemalloc.start()
     try:

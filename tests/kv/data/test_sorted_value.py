@@ -1,5 +1,6 @@
 """A sorted set beside its twin, a dict that is sorted for each query."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.examples import few_examples
@@ -26,6 +27,7 @@ def assert_equal(value, twin):
     assert value.content_bytes == sum(map(len, twin))
 
 
+@pytest.mark.long
 @few_examples
 @given(st.sampled_from([0, 32, 128, 600]), st.lists(changes), scores, members)
 def test_it_changes_like_its_twin_while_a_walk_and_a_copy_do_not(size, steps, score, member):
@@ -57,6 +59,7 @@ def test_it_changes_like_its_twin_while_a_walk_and_a_copy_do_not(size, steps, sc
     assert_equal(copy, first)
 
 
+@pytest.mark.long
 @given(st.sets(members), members, st.sampled_from([0.0, 1.0]))
 def test_bytes_have_a_rank_among_ascending_members(names, member, rise):
     value = SortedSet()

@@ -105,6 +105,7 @@ def undo(server, calls):
     assert server.transact(*calls, ("SADD", "set", 1), endless).code == "EXECABORT"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [1, 2, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 60))]
 )

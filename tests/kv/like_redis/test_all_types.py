@@ -1,5 +1,6 @@
 """Generated commands on all types, on the same keys and mixed in transactions, beside Redis."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
@@ -25,6 +26,7 @@ beginnings = st.sampled_from(
 )
 
 
+@pytest.mark.long
 @needs_redis(7, 4)
 @few_examples
 @given(

@@ -1,5 +1,6 @@
 """Generated blocking pops beside Redis, in transactions and scripts, where neither waits."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import Comparison, call, keys, protocols
@@ -25,6 +26,7 @@ pops = st.one_of(
 values = _one(("RPUSH", "x", "y", "z"), ("RPUSH", ""), ("ZADD", 1.5, "x", 2, "y"), ("SET", "x"))
 
 
+@pytest.mark.long
 @needs_redis(7, 4)
 @few_examples
 @given(

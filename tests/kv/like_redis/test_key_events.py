@@ -39,6 +39,7 @@ def their_messages(subscriber):
     return [(channel, message) for _, _, channel, message in received[:-1]]
 
 
+@pytest.mark.long
 @few_examples
 @given(
     classes=st.sampled_from(["AnKE", "AnE", "AnK", "Eg$z", "Klsht"]),

@@ -22,6 +22,7 @@ _STARTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("family", _STARTS, ids=["hashes", "sets"])
 @few_examples
 @given(data=st.data(), protocol=protocols, has_string=st.booleans())

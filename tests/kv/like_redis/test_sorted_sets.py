@@ -18,6 +18,7 @@ others = st.one_of(
 )
 
 
+@pytest.mark.long
 @few_examples
 @given(
     protocols,

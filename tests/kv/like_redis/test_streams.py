@@ -56,6 +56,7 @@ others = st.one_of(
 _SCRIPT = "redis.setresp(tonumber(ARGV[1])) return redis.pcall(unpack(ARGV, 2))"
 
 
+@pytest.mark.long
 @few_examples
 @given(
     protocols,
@@ -92,6 +93,7 @@ def test_scripts_get_the_replies_of_redis(redis, protocol):
         both.check("EVAL", _SCRIPT, 0, protocol, *text.split())
 
 
+@pytest.mark.long
 def test_approximate_trimming_removes_the_blocks_that_redis_removes(redis):
     both = Comparison(redis, 2, comparable)
     for number in range(1, 651):

@@ -3,6 +3,7 @@
 import time
 
 import hiredis
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import call, flat
@@ -153,6 +154,7 @@ def same(name, ours, theirs):
     return ours == theirs
 
 
+@pytest.mark.long
 @given(steps=st.lists(commands, max_size=12))
 def test_same_replies_and_data(redis, steps):
     redis.execute("FLUSHALL")

@@ -136,6 +136,7 @@ def test_price_lets_a_transaction_have_200_000_commands(words):
     assert 0 < server.machine.entry_steps * 1_000 < SHORT_WORK_MS * STEPS_PER_MS
 
 
+@pytest.mark.long
 @pytest.mark.processor(5)
 def test_reads_of_a_large_string_that_fail_end_soon():
     """Each of them copied the string and then found its reply too long: minutes on every node."""
@@ -215,6 +216,7 @@ def test_value_that_stays_does_not_count_twice(change):
     assert server.transact(change, ("SET", "other", 1))[1] == OK
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "calls",
     [
@@ -279,6 +281,7 @@ def test_the_default_limit_of_small_nodes_allows_shorter_replies():
     assert "reply exceeds" in server.write("GETEX", "k").text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["ok", "err"])
 def test_texts_of_scripts_count_as_replies(kind):
     text = f"{{{kind} = string.rep('x', 4000)}}"
@@ -286,6 +289,7 @@ def test_texts_of_scripts_count_as_replies(kind):
     assert_aborted(limited(MIB), [("SET", "k", 1), *[script] * 20], "reply exceeds")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("way", ["entries", "transaction", "snapshot"])
 def test_removed_values_are_freed_although_no_turn_comes_between(level, way):
@@ -322,6 +326,7 @@ def test_large_value_is_freed_at_leisure_while_no_new_data_takes_its_place(way, 
     assert all(server.machine.free() for _ in range(15))
 
 
+@pytest.mark.long
 def test_databases_that_undo_keeps_count():
     """Each took 3 KB and counted a twentieth of that."""
     server = limited(MIB)
@@ -332,6 +337,7 @@ def test_databases_that_undo_keeps_count():
 # ---------------------------------------------------------------------- slices
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("max_work_ms", [10, SHORT_WORK_MS])
 def test_long_transaction_pauses_and_shows_the_figures_from_before(max_work_ms):
     server, twin = Server(), Server()
@@ -384,6 +390,7 @@ def test_copies_of_a_long_reply_have_pause_points_between_them():
     assert run_in_slices(lambda: encode_reply(reply, cuts_arrays=True))[1] >= 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cuts_arrays", [False, True])
 def test_long_reply_is_measured_encoded_and_decoded_in_slices(cuts_arrays):
     items = [b"%04d" % n for n in range(10_000)]

@@ -2,6 +2,7 @@
 
 import tracemalloc
 
+import pytest
 from tests.kv.server import Server
 
 
@@ -17,6 +18,7 @@ def test_a_write_does_not_copy_the_field_that_expires_next():
         tracemalloc.stop()
 
 
+@pytest.mark.long
 def test_a_transaction_counts_the_members_that_object_looks_at_from_level_5_on():
     for level in (4, 5):
         server = Server(level)

@@ -35,6 +35,7 @@ def test_copies_in_a_transaction(server):
     assert "looks at more" in str(server.transact(*[("COPY", "k2", "k3", "REPLACE")] * 4)[-1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [2, 3])
 def test_many_short_commands_on_bits(level):
     """Commit 06939c7 executes them all. If this one refused some, their states would differ."""

@@ -122,6 +122,7 @@ def check_undo(kind, level, run, data):
         assert server.restored(snapshot).machine.digest() == digest
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("examples", [2, pytest.param(30, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", ON_TYPES)
 @pytest.mark.parametrize(("level", "run"), [(6, run_undone), (7, run_undone), (7, run_aborted)])
@@ -134,6 +135,7 @@ def test_generated_commands_are_undone(kind, level, run, examples):
     check()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["string", "list", "hash", "set", "zset"])
 def test_large_value_is_not_copied_and_a_snapshot_goes_on_in_it(kind):
     server = Server()

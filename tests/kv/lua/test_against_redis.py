@@ -193,6 +193,7 @@ def generate(source, symbol, depth):
     return text + "\n" if symbol == "S" else text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [400, pytest.param(4000, marks=pytest.mark.soak)])
 def test_generated_programs(redis, count):
     bodies = (generate(random.Random(seed), "S", 5) for seed in range(count))

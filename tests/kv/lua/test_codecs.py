@@ -60,6 +60,7 @@ def test_any_value_has_one_result_and_one_price(only_lua, value, is_ascii):
     check(only_lua, f"return cjson.encode({decoded}), cmsgpack.pack({unpacked})")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [20, pytest.param(3000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize(
     "name", ["cjson.decode", "cjson.encode", "cmsgpack.pack", "cmsgpack.unpack"]

@@ -189,6 +189,7 @@ def test_special_pairs_of_numbers(redis, name):
         assert agree(name, run(SHOW, call), redis.execute("EVAL", SHOW, "0", call)), call
 
 
+@pytest.mark.long
 def test_elementary_functions_keep_their_bits():
     """Other bits need a new level."""
     random, digest = Random(6), hashlib.sha256()

@@ -311,6 +311,7 @@ def test_long_error_is_cut():
     assert len(str(run("error(ARGV[1])", b"\xff" * 9000)).encode()) <= 8000
 
 
+@pytest.mark.long
 def test_instructions_are_counted_wherever_the_hook_interrupts():
     """A loop in step with the hook was always interrupted inside `charge`, and ran almost free."""
     for length in range(30):
@@ -347,6 +348,7 @@ def test_ordinary_removals_fit(body):
     assert run(f"local t = {{}} for i = 1, 4000 do t[i] = i end {body}") is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "count",
     [
@@ -371,6 +373,7 @@ def test_only_strings_with_one_hash_pay_for_being_compared(count):
 SORT = "pcall(table.sort, {1, 2}, f)"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="needs a limit on the address space")
 def test_lack_of_memory_is_never_a_result(pytestconfig):
     catchers = [*CATCHERS, SORT, "f()", "pcall(coroutine.wrap(f))"]

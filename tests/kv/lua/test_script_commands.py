@@ -53,6 +53,7 @@ def test_each_command_has_random_numbers_of_its_own():
     assert len({*server.write("EVAL", script, 0)}) > 10
 
 
+@pytest.mark.long
 def test_new_texts_evict_neither_loaded_nor_used_scripts():
     server = Server()
     loaded = server.write("SCRIPT", "LOAD", "return 'loaded'")
@@ -100,6 +101,7 @@ def test_functions_are_limited():
     assert "FUNCTION DELETE" in server.write("FUNCTION", "LOAD", LIBRARY).text
 
 
+@pytest.mark.long
 def test_scripts_of_a_transaction_share_a_budget_at_level_6():
     server = Server(level=6)
     quick = ("EVAL", "return redis.call('INCR', 'n')", 0)

@@ -23,6 +23,7 @@ MIB = 1024 * 1024
 TOO_MUCH_MEMORY = "memory exceeds maximum allowed"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("body", "rounds"), LOOPS.items())
 def test_level_6_ends_a_script_where_its_release_did(body, rounds):
     assert "undone" not in str(Server(6).write("EVAL", script_of(body), 0, rounds))
@@ -94,6 +95,7 @@ def test_json_of_4_mb_is_decoded_and_encoded():
     assert json.loads(reply) == RECORDS[:850] * 40
 
 
+@pytest.mark.long
 def test_job_of_a_megabyte_is_taken():
     server, job = Server(max_value_bytes=2 * MIB), {"attempts": 0, "rows": 's:2:"id";' * 100_000}
     server.write("RPUSH", "queue", json.dumps(job))
@@ -101,6 +103,7 @@ def test_job_of_a_megabyte_is_taken():
     assert json.loads(reserved) == job | {"attempts": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "count"),
     [
@@ -128,6 +131,7 @@ def test_long_text_is_compiled():
     assert Server().write("EVAL", script, 0, "last") == [26_001, b"key:25550", b"last"]
 
 
+@pytest.mark.long
 def test_jump_that_is_too_long_with_its_guards_is_refused():
     script = f"local a = 1 if a then {'a=a+a ' * 30_000} end"
     assert "too much code" in Server().write("EVAL", script, 0).text
@@ -208,6 +212,7 @@ KEEPERS = {
 BIG = "local n = 0 local function big() n = n + 1 return ('x'):rep(100):rep(500) .. n end"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", KEEPERS)
 def test_memory_that_a_script_holds_is_limited(name):
     host = host_with(2 * MIB, long=bytes(3 * MIB), many=[b"%d" % n for n in range(1000)])
@@ -216,6 +221,7 @@ def test_memory_that_a_script_holds_is_limited(name):
         run(f"{BIG} {KEEPERS[name]}", host=host)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "body",
     [
@@ -267,6 +273,7 @@ def test_collection_changes_nothing_that_a_script_holds():
     assert run(script, host=host_with(2 * MIB)) == [1, 1, 50, 100]
 
 
+@pytest.mark.long
 def test_counts_depend_neither_on_earlier_runs_nor_on_pauses():
     script = f"""{BIG} local t = {{}}
         for i = 1, 1e9 do

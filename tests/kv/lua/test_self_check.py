@@ -43,6 +43,7 @@ def other_lua(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=":")
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.usefixtures("other_lua")
 def test_a_node_with_another_lua_does_not_start(tmp_path):
@@ -52,6 +53,7 @@ def test_a_node_with_another_lua_does_not_start(tmp_path):
     assert not data.exists()
 
 
+@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.usefixtures("other_lua")
 def test_no_log_is_replayed_with_another_lua():

@@ -30,6 +30,7 @@ def act_at_random(cluster, rng, clients):
         cluster.run_until_led().node.transfer_leadership(cluster.now)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 200))]
 )

@@ -93,6 +93,7 @@ def test_consumers_share_the_entries_by_their_counts(cluster):
     assert cluster.call("XREADGROUP GROUP g b BLOCK 0 STREAMS s 0") == entries()
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("group")
 def test_idle_consumer_writes_only_if_it_is_new_or_long_unseen(cluster):
     def wait_twice():
@@ -105,6 +106,7 @@ def test_idle_consumer_writes_only_if_it_is_new_or_long_unseen(cluster):
     assert wait_twice() == 2
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("group")
 @pytest.mark.parametrize(
     ("command", "error"),

@@ -63,6 +63,7 @@ def write_large(cluster):
         write(cluster, "SET", key, LARGE)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("levels", [LEVEL_1, LEVELS])
 @pytest.mark.parametrize("size", [1, 3])
 def test_cluster_that_was_never_written_to(levels, size):
@@ -115,12 +116,14 @@ def test_time_in_which_begin_waits_is_not_silence_of_the_client():
     fetch(cluster, client, wait_until_ready(cluster, client))
 
 
+@pytest.mark.long
 def test_client_that_stalls_right_after_begin(cluster):
     assert call(cluster, cluster.leader.connect(), *BEGIN) == b"OK"
     cluster.run(IDLE_US)
     assert call(cluster, cluster.leader.connect(), *BEGIN) == b"OK"
 
 
+@pytest.mark.long
 def test_snapshot_that_began_earlier_is_not_enough(cluster):
     server = cluster.leader
     client = server.connect()
@@ -178,6 +181,7 @@ def test_client_that_does_not_read_gets_nothing_more(cluster):
     assert 0 < client.unsent <= (PIECES_AT_A_TIME + 1) * PIECE_BYTES < size
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["finishes", "disconnects", "stalls", "disconnects while held"])
 def test_next_backup_waits_until_the_client(cluster, end):
     write_large(cluster)

@@ -143,6 +143,7 @@ def test_names_are_taken_in_any_case(cluster, client, name):
     assert ask(cluster, client, name, "word") == bulk("hello")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words",
     [

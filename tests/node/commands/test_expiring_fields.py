@@ -7,6 +7,7 @@ from tests.node.test_time import ask, fail_over, power_failure
 from quorate.kv.data.keyspace import MAX_FREED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "event",
     [lambda _: None, fail_over, lambda cluster: power_failure(cluster, SECOND // 2)],

@@ -37,6 +37,7 @@ def rights(reply):
     return sorted((key, b"access" in flags, bool(writes & {*flags})) for key, flags in reply)
 
 
+@pytest.mark.long
 def test_keys_of_each_call(both, shared):
     containers = {name.partition("|")[0] for name in shared if "|" in name}
     calls = [

@@ -150,6 +150,7 @@ def test_waitaof_counts_this_node_only_when_it_has_synced_the_write(cluster, is_
     assert client.take_replies() == [[1, 1]]
 
 
+@pytest.mark.long
 def test_waitaof_waits_only_for_a_limited_time_and_not_in_a_transaction(cluster, client):
     assert ask(cluster, client, "SET k 1") == b"OK"
     cluster.followers[0].writes_are_stalled = True

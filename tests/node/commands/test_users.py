@@ -216,6 +216,7 @@ def test_sessions_belong_to_their_user(secure, admin):
     assert admin(f"ONCE {other} 1 0 INCR n", f"ONCE {own} 3 0 INCR n") == [1, "SESSIONEXPIRED"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("write", ["APPEND k x", "INCR k", "QUORATE.EXEC 0 2 INCR k"])
 def test_a_write_is_repeated_across_the_raise_to_level_4(write):
     cluster = secure_cluster(levels=Levels(1, 3))
@@ -328,6 +329,7 @@ def test_changes_of_members_are_logged(secure, admin):
 # ---------------------------------------------------------------------- refusals cost little
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["10.0.0.9:{}", "[2001:db8::{}]:5000"])
 def test_guesses_are_slow_from_any_number_of_connections(secure, admin, address):
     guessers = [Talk(secure, secure.leader, address=address.format(n)) for n in range(20)]
@@ -355,6 +357,7 @@ def test_an_outdated_program_does_not_hold_up_its_neighbours(secure):
     assert Talk(secure, secure.leader)("AUTH secret") == [b"OK"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["GET k", "NONSENSE", "RESET"])
 def test_strangers_share_a_limit_on_replies(secure, admin, line):
     strangers = [Talk(secure, secure.leader) for _ in range(3)]
@@ -488,6 +491,7 @@ def test_little_is_parsed_before_the_login(secure):
     assert clients.has_unprocessed_data
 
 
+@pytest.mark.long
 def test_only_some_strangers_wait_after_their_errors(secure, admin):
     """Each turn looks at all paused connections: 900 strangers added 8 ms to every command."""
     Talk(secure, secure.leader)(*["PING"] * 2 * REFUSALS_PER_S, wait=0)

@@ -82,6 +82,7 @@ def test_categories_and_commands_of_quorate(both, admin):
                 assert user.ours(command.name, *arguments).startswith("NOPERM")
 
 
+@pytest.mark.long
 def test_each_key_of_each_command_needs_the_same_rights(admin, shared):
     for name, rule in {
         "none": "",
@@ -151,6 +152,7 @@ def set_user(admin, change):
     assert ours == theirs, change
 
 
+@pytest.mark.long
 @few_examples
 @given(st.lists(st.lists(rules, max_size=4), max_size=6), st.lists(calls, max_size=4))
 def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
@@ -167,6 +169,7 @@ def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
         user("AUTH", "u", "q")
 
 
+@pytest.mark.long
 @few_examples
 @given(
     one_of("+@all +@read +@write"),
@@ -209,6 +212,7 @@ def test_each_call_of_a_script_is_checked(admin, both):
     admin("ACL", "DELUSER", "lua")
 
 
+@pytest.mark.long
 def test_scripts_at_maxmemory(admin):
     admin("SET", "lua:full", 1)
     admin("CONFIG", "SET", "maxmemory", 1)

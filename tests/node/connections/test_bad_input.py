@@ -87,6 +87,7 @@ def test_empty_request_is_ignored(cluster, nothing):
     assert client.take() == b"+PONG\r\n"
 
 
+@pytest.mark.long
 def test_too_large_value_is_refused(cluster):
     client = cluster.leader.connect()
     client.send("SET", "k", b"v" * (16 * MEBIBYTE + 1))
@@ -111,6 +112,7 @@ HARD_WORK = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", HARD_WORK.values(), ids=HARD_WORK.keys())
 @pytest.mark.processor(5)
 def test_no_request_blocks_the_node(cluster, words):
@@ -135,6 +137,7 @@ def seconds_of(cluster, command):
     return took
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["INFO", "HELLO"])
 def test_status_commands_are_cheap(cluster, command):
     # These commands once took six times as long as a PING. Ten clients that sent nothing else made

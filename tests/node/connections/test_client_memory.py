@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -33,6 +34,7 @@ class Twin:
             self.unsent[connection] = [size, now if size < before else since]
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 2**32))
 def test_the_books_are_right(seed):
     rng = random.Random(seed)

@@ -158,6 +158,7 @@ def test_client_reads_the_rest_later(
     assert client.take_replies() == [b"x", 2, b"xx", 3, b"xxx", 4, b"xxxx", 5, b"xxxxx"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "request_", [b"COMMAND\r\n", b"COMMAND DOCS\r\n", b"INFO\r\n", b"HELLO\r\n", b"PING\r\n"]
 )
@@ -211,6 +212,7 @@ def test_node_pending_bytes(
     assert [client.take_replies() for client in clients] == [[b"OK"] * 5] * 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "request_",
     [
@@ -249,6 +251,7 @@ def test_node_pending_bytes_small_requests(new_follower, request_):
     assert not any(client.unread for client in clients)
 
 
+@pytest.mark.long
 def test_node_pending_bytes_of_a_chunk(
     new_follower,
 ):
@@ -431,6 +434,7 @@ def test_stalled_reader_with_requests_is_evicted(
     assert not server.node.gateway.clients.is_congested(other.id)
 
 
+@pytest.mark.long
 def test_harmless_stalled_client_stays(
     new_server_with_a_large_value,
 ):
@@ -659,6 +663,7 @@ def test_active_sessions_do_not_yield():
     assert client.take() == b"+OK\r\n"
 
 
+@pytest.mark.long
 def test_an_idle_session_expires():
     cluster = Cluster(session_limits=SessionLimits(ttl_ms=60_000))
     client = cluster.run_until_led().connect()
@@ -703,6 +708,7 @@ def commands(rng):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [0, 1, *[pytest.param(n, marks=pytest.mark.soak) for n in (2, 3, 4)]]
 )
@@ -752,6 +758,7 @@ def test_pending_bytes_are_released(seed):
         client.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words", [("SET", "k"), ("APPEND", "k"), ("ONCE", 1, 1, 0, "SET", "k"), ("GET",)]
 )
@@ -809,6 +816,7 @@ def test_a_write_of_the_node_itself_makes_no_cycle_of_references(cluster):
     assert not slot.connection.is_last(slot)
 
 
+@pytest.mark.long
 def test_gone_clients_leave_nothing(cluster):
     server = without_leader(cluster)
     value = "v" * 10_000

@@ -19,6 +19,7 @@ def sync_all(cluster):
     cluster.settle()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", ["leader", "follower"])
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_mixed_pipeline_gets_its_time(place, nodes):
@@ -167,6 +168,7 @@ def expected(table, command):
             return b"PONG"
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 2)
 @given(pipelines=st.lists(commands, max_size=3), is_leader=st.booleans())
 def test_pipeline_equals_single_commands(pipelines, *, is_leader):
@@ -181,6 +183,7 @@ def test_pipeline_equals_single_commands(pipelines, *, is_leader):
         assert client.take_replies() == [expected(table, command) for command in pipeline]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_commands_wait_for_slow_reader(nodes):
     """A reply of 1 MB takes 8.5 s over a line of 1 Mbit/s."""

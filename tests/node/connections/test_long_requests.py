@@ -45,6 +45,7 @@ def transact(cluster, client, *commands):
     return client.take_replies()
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 15), st.lists(st.binary(), min_size=1)), max_size=20))
 def test_calls_are_encoded_as_a_whole_transaction_is(arguments):
     calls = [(database, [b"DEL", *keys]) for database, keys in arguments]

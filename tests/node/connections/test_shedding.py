@@ -45,6 +45,7 @@ def pick(cluster, role):
     return cluster.leader if role == "leader" else cluster.followers[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_cut_off_node_sheds_and_comes_back(cluster, role):
     server = pick(cluster, role)
@@ -74,6 +75,7 @@ def test_a_cut_off_node_sheds_and_comes_back(cluster, role):
     assert not late.is_closed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("lost", ["both", "outgoing", "incoming"])
 @pytest.mark.parametrize("pause_ms", [0, 300, 900, 2500])
@@ -111,6 +113,7 @@ def test_a_connection_stays_while_a_request_is_arriving(cluster):
     assert client.is_closed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("election_timeout_us", [SECOND // 2, 3 * SECOND])
 def test_an_election_sheds_no_client(seed, election_timeout_us):
@@ -200,6 +203,7 @@ def loading():
     return cluster, server
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("commands", "expected"),
     [
@@ -269,6 +273,7 @@ def test_a_client_that_always_has_commands_waiting_is_shed(cluster):
     assert not late.take()  # early errors would make all clients repeat their commands faster
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lost", ["both", "outgoing", "incoming"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_an_early_notexecuted_is_true(cluster, role, lost):

@@ -69,6 +69,7 @@ def test_a_large_entry_on_a_slow_line_stalls_nothing():
     assert lasting(replace(status, is_moving_large_message=True)) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("offered", "found"), [(LEVELS.highest, ["level-not-raised"]), (6, []), (None, [])], ids=str
 )

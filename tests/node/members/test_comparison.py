@@ -138,6 +138,7 @@ def test_without_a_majority_all_serve_and_report_until_their_contents_are_equal(
     assert_all_equal(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", [("APPEND", "key", "x"), ("QUORATE.COMPARE",)])
 def test_a_node_that_returns_decides_a_dispute(words):
     cluster = start()
@@ -282,6 +283,7 @@ def test_a_digest_is_that_of_its_index_while_writes_go_on_and_a_snapshot_waits()
     assert hurried.node.status().snapshot_index >= index
 
 
+@pytest.mark.long
 def test_a_node_that_always_takes_snapshots_takes_part_in_the_repeated_round():
     cluster = start(snapshots=SnapshotSettings(part_bytes=1, pause_us=100_000))
     fill(cluster)
@@ -319,6 +321,7 @@ def rounds_within(cluster, seconds, then=lambda: None):
     return seen
 
 
+@pytest.mark.long
 def test_the_period_is_set_kept_in_snapshots_and_turned_off():
     cluster = start()
     assert ask(cluster, "CONFIG", "GET", "compare-period-s") == [b"compare-period-s", b"3600"]

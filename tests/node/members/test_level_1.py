@@ -45,6 +45,7 @@ def test_later_commands_are_unknown(cluster, client):
     assert str(ask(cluster, client, "ttl", "k")) == unknown
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [("EX", "10"), ("NX",), ("EX", "soon"), ("nonsense",)])
 def test_set_has_no_options(cluster, client, options):
     session = ask(cluster, client, "QUORATE.SESSION")
@@ -81,6 +82,7 @@ def ask_together(cluster, client, *lines):
     return [str(reply) for reply in client.take_replies()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["GET k", "NOSUCH x", "SELECT 1", "CLIENT REPLY OFF", "INFO"])
 def test_transaction_executes_nothing(cluster, client, command):
     """Programs that do not expect a refusal must not execute the commands one by one."""

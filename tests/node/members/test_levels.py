@@ -137,6 +137,7 @@ def test_first_commands_wait_until_the_level_is_committed():
     assert [client.take() for client in clients] == [b"+OK\r\n"] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("writes", [0, 200])
 def test_commands_wait_until_the_log_is_applied(writes):
     snapshots = SnapshotSettings(max_raft_state=4096, part_bytes=1024)
@@ -195,6 +196,7 @@ def test_commands_wait_on_a_follower_that_has_only_the_first_entry():
     assert client.take_replies() == [1]
 
 
+@pytest.mark.long
 def test_operator_raises_the_level(cluster):
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for server in list(cluster.up):
@@ -229,6 +231,7 @@ def test_nothing_to_raise():
     assert reply == b"The cluster has the latest level"
 
 
+@pytest.mark.long
 def test_write_is_repeated_after_the_level_was_raised(cluster):
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for server in list(cluster.up):
@@ -243,6 +246,7 @@ def test_write_is_repeated_after_the_level_was_raised(cluster):
     assert ask(cluster, client, "GET", "new") == b"abc"
 
 
+@pytest.mark.long
 def test_member_that_is_behind(cluster):
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)
     for node in (1, 2):
@@ -263,6 +267,7 @@ def test_member_that_is_behind(cluster):
     }
 
 
+@pytest.mark.long
 def test_wrong_clocks(cluster):
     """Nodes compare their clocks when they connect, so a restart is needed after the correction."""
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)
@@ -306,6 +311,7 @@ def raise_level(cluster):
     return reply
 
 
+@pytest.mark.long
 def test_existing_cluster_is_not_raised_to_a_draft(cluster):
     restart_with(cluster, DRAFT, DRAFT, DRAFT)
     assert raise_level(cluster) == b"OK"
@@ -314,12 +320,14 @@ def test_existing_cluster_is_not_raised_to_a_draft(cluster):
     assert {server.node.status().latest_level for server in cluster.up} == {PREVIOUS}
 
 
+@pytest.mark.long
 def test_member_with_a_draft_holds_the_released_level_back(cluster):
     restart_with(cluster, LEVELS_WITHOUT_DRAFT, DRAFT, LEVELS_WITHOUT_DRAFT)
     assert f"member 2 does not know level {LATEST}" in str(raise_level(cluster))
     assert levels(cluster) == {1}
 
 
+@pytest.mark.long
 def test_member_with_a_draft_of_the_next_level_holds_nothing_back(cluster):
     restart_with(
         cluster, LEVELS_WITHOUT_DRAFT, Levels(1, LATEST + 1, draft=1), LEVELS_WITHOUT_DRAFT

@@ -53,6 +53,7 @@ def until_the_end(file):
     return b"".join(lines) + END + b"\r\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))]
 )

@@ -82,6 +82,7 @@ def test_a_connection_named_auth_shows_no_password(call):
     assert "secret" not in str(logged(call))
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 def test_entries_and_errors_are_those_of_redis(call):
     lines = [

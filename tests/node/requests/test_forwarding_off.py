@@ -125,6 +125,7 @@ def test_refused_read_stays_refused(
     assert client.take() == b"$-1\r\n"
 
 
+@pytest.mark.long
 def test_plain_writes_survive_leader_changes(
     refusing,
 ):

@@ -261,6 +261,7 @@ class World:
         self.turn()
 
 
+@pytest.mark.long
 @settings(max_examples=settings().max_examples // 2)
 @given(seed=st.integers(0, 2**32))
 def test_plain_writes_take_effect_once(seed):

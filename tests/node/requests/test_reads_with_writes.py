@@ -3,6 +3,7 @@
 The reply to the write waits for that to the read, and redis-py sends both again after 5 s.
 """
 
+import pytest
 from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.test_slices import await_replies, is_busy, sending, started, step_until, write_for
 
@@ -65,6 +66,7 @@ def test_read_times_out_when_a_snapshot_covers_its_write():
     assert write == b"OK"
 
 
+@pytest.mark.long
 def test_read_that_times_out_before_its_write_is_submitted_is_forgotten():
     """It was abandoned a second time when the session expired, and that stopped the node."""
     cluster = Cluster(session_limits=SessionLimits(ttl_ms=20_000))

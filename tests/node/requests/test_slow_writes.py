@@ -42,6 +42,7 @@ def sending(server, data):
     return client
 
 
+@pytest.mark.long
 @in_each_role_and_form
 def test_others_pass_slow_scripts(cluster, role, form):
     server = cluster.leader if role == "leader" else cluster.followers[0]
@@ -61,6 +62,7 @@ def test_others_pass_slow_scripts(cluster, role, form):
     assert server.node.state.last_applied - first >= 6
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL"])
 def test_quick_script_is_throttled_when_it_gets_many_arguments(single, name):
     """After small batches, large ones were applied in one entry, which caused an election."""
@@ -122,6 +124,7 @@ def forms(session, call, count):
     }
 
 
+@pytest.mark.long
 @in_each_role_and_form
 def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form):
     """Its data made it slow. Fifty runs in one entry took 1.8 s, and caused an election."""
@@ -139,6 +142,7 @@ def test_quick_script_that_turns_slow_is_spread_over_entries(cluster, role, form
     assert server.node.state.last_applied - first >= 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["pipeline", "once"])
 def test_slow_writes_on_collections_are_spread_over_entries(single, form):
     other = single.leader.connect()
@@ -155,6 +159,7 @@ def test_slow_writes_on_collections_are_spread_over_entries(single, form):
 ENDLESS = ("EVAL", "while true do end", 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_faulty_scripts_of_a_pipeline_do_not_each_run_to_the_ceiling(cluster, role):
     server = cluster.leader if role == "leader" else cluster.followers[0]

@@ -62,6 +62,7 @@ class CachingClient:
                 self.cache[key] = reply[0] if isinstance(reply, list) else reply
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 100))]
 )

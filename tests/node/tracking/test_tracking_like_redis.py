@@ -45,6 +45,7 @@ def pushes_of(redis):
     return plain(received[:-1])
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @few_examples
 @given(mode=modes, rounds=st.lists(st.tuples(st.lists(commands, max_size=6), keys), max_size=6))

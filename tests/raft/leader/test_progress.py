@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -159,6 +160,7 @@ EVENTS = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.integers(1, 9), st.lists(EVENTS, max_size=40))
 def test_leader_can_always_go_on(next_index, events):
     """The window is never exceeded, never stuck, and next_index stays after match_index."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.configurations import configuration_of
@@ -130,6 +131,7 @@ EVENTS = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.lists(EVENTS, max_size=60))
 def test_transfer_always_ends(events):
     """A follower receives pieces, answers late, twice or not at all, and loses its data. Once no

@@ -22,6 +22,7 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, WO
 STEPS = 5000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 5])
@@ -42,6 +43,7 @@ def test_random_worlds(kind, size, start, seed):
     world.progress()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 4])

@@ -88,6 +88,7 @@ FORMS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
 def test_usual_forms(tmp_path, form):
     files = save(tmp_path, **FORMS[form])
@@ -215,6 +216,7 @@ def test_node_names_the_mistake_in_its_chain(tmp_path, contents, message):
         node_with(**save(tmp_path, **contents))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("contents", "at_node", "at_client"),
     [

@@ -67,6 +67,7 @@ async def read_to_the_end(client):
 # --------------------------------------------------------------------- replies
 
 
+@pytest.mark.long
 async def test_sent_parts_of_replies_are_freed(new_server, traced):
     # A transport keeps a whole reply until its last byte is sent. Here the sockets' buffers take
     # most of each reply. So the node would keep a megabyte for each client, and count far less.
@@ -84,6 +85,7 @@ async def test_sent_parts_of_replies_are_freed(new_server, traced):
         assert traced() - before < 8 * MIB
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("last", "answer"),
     [

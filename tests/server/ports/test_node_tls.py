@@ -112,6 +112,7 @@ def contexts(tmp_path_factory):
     return load(authority.directory)
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(st.lists(st.integers(0, 3 * RECORD_BYTES), max_size=5), st.integers(20, 3 * RECORD_BYTES))
 def test_data_arrives_however_it_is_cut(contexts, sizes, step):

@@ -59,6 +59,7 @@ async def fail_repeatedly(*peers):
         assert not each.identified
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "modes", ["off allow", "allow prefer", "prefer require", "require require"]
 )
@@ -69,6 +70,7 @@ async def test_neighbouring_modes_talk(members, authority, modes):
         await exchange(one, two)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("issue", "here", "there"),
     [

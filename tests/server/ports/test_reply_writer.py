@@ -33,6 +33,7 @@ async def ends():
         transport.abort()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("passes", [0, 1, 10])
 async def test_replies_keep_their_order_and_the_end_comes_last(ends, passes):
     transport, writer, far = ends

@@ -106,6 +106,7 @@ def test_monitor_and_audit_log_name_the_socket():
     assert "user default at /run/my?q.sock:0 sent: CONFIG RESETSTAT" in server.audit
 
 
+@pytest.mark.long
 @pytest.mark.processes
 def test_node_serves_it_without_tls_and_with_passwords(path, tmp_path):
     options = (*QUICK_ELECTION, f"--unix-socket={path}")

@@ -43,6 +43,7 @@ async def send(client, data):
     await asyncio.get_running_loop().sock_sendall(client, data)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("output_bytes", [2 * MIB, 512 * MIB], ids=["file", "memory"])
 async def test_all_is_answered_in_order(new_server, output_bytes):
     limits = NodeLimits(node_output_bytes=output_bytes)

@@ -16,7 +16,7 @@ from quorate.client.clerk.blocking import Clerk
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 VALUE = bytes(range(256)) * 4000
 
@@ -28,7 +28,6 @@ def unpack(archive, directory):
             (directory / file.name).write_bytes(files.extractfile(file).read())
 
 
-@pytest.mark.long
 def test_backup_becomes_a_new_cluster_and_never_the_old_member(single, tmp_path):
     with single.connect(1) as client:
         client.call("SET", "k", VALUE)

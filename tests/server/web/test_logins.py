@@ -11,7 +11,7 @@ from quorate.client.connection.access import client_context
 from quorate.client.connection.ask import ask
 from quorate.tools.local_cluster.cluster import LocalCluster
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 CALLS = {
     "add": {"address": "127.0.0.1:7199"},

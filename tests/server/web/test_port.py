@@ -78,6 +78,7 @@ def test_pipeline_is_answered_in_order():
     run(test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("request_bytes", "status"),
     [

@@ -7,10 +7,9 @@ from tests.server.web.site import port_of, running_cluster
 from tests.support.cluster import Cluster
 from tests.support.eventually import eventually
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-@pytest.mark.long
 def test_ready_only_with_a_majority(tmp_path):
     with running_cluster(tmp_path) as cluster:
         leader, followers = cluster.leader(), cluster.followers()

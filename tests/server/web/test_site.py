@@ -9,7 +9,7 @@ from quorate.server.web.coordination import SHOWN_CONTENDERS, SHOWN_LOCKS, SHOWN
 from quorate.server.web.keys import SHOWN_ELEMENT_BYTES, SHOWN_STRING_BYTES
 from quorate.server.web.node_client import MAX_REPLY_BYTES
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
 @pytest.fixture

@@ -287,6 +287,7 @@ def live(disk: MemoryDisk, rng: random.Random, possible: Possible, steps: int) -
     Life(disk, rng, possible).live(steps)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_power_loss_at_any_operation(seed):
     """Each turn stops one operation later, until the node completes all its steps."""

@@ -191,12 +191,14 @@ def doubling(since):
     return Later
 
 
+@pytest.mark.long
 def test_old_commands_must_keep_their_meaning():
     failure = failure_of(upgrade_to=doubling(since=1), nodes=3, seconds=2)
     assert failure.startswith("add('a') does not do the same on all nodes.")
     assert "in version 2" in failure
 
 
+@pytest.mark.long
 def test_upgrade_puts_the_version_into_force():
     world = run(upgrade_to=doubling(since=2), nodes=3, final=lambda it: it.context.version == 2)
     assert world.failure is None

@@ -13,6 +13,7 @@ from quorate.testing import Simulation
 CLIENTS = [client_of(Tally)] * 3
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_stale_query_is_found(monkeypatch):
     def confirm_without_the_leader(self):

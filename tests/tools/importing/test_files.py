@@ -13,7 +13,7 @@ from tests.support.running import error_of
 from tests.tools.importing.random_writes import RandomWrites
 from tests.tools.importing.sources import Import
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 SERVE_OPTIONS = ("--max-key-bytes", "1000", "--max-value-bytes", "2000000")
 LIBRARY = "#!lua name=mine\nredis.register_function('one', function() return 1 end)"
@@ -49,7 +49,6 @@ def test_rdb_file_arrives_with_types_deadlines_databases_and_libraries(source, t
     assert target.must("FCALL", "one", 0) == 1
 
 
-@pytest.mark.long
 def test_lost_reply_adds_no_element_twice(one_node, target):
     data = lines({"key": "jobs", "type": "list", "value": list(map(str, range(60_000)))})
     with losing_reply(one_node.address(1), b"$5\r\n400") as port:
@@ -58,7 +57,6 @@ def test_lost_reply_adds_no_element_twice(one_node, target):
     assert target.must("LRANGE", "jobs", 0, -1) == [b"%d" % n for n in range(60_000)]
 
 
-@pytest.mark.long
 def test_cluster_with_keys_needs_replace(target):
     target.must("MSET", "kept", 1, "jobs", 2)
     data = lines(
@@ -80,7 +78,6 @@ def test_later_line_of_a_key_holds_even_if_it_has_expired(target):
     assert target.must("DBSIZE") == 0
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("last", "text"),
     [
@@ -127,7 +124,6 @@ def test_maxmemory_is_never_skipped(target):
     assert "again with --replace" in error
 
 
-@pytest.mark.long
 def test_interrupted_import_says_how_to_begin_again(target):
     with Import("-", target.servers) as running:
         running.process.stdin.write(lines(*[{"key": "k", "value": "v" * 500}] * 9000).decode())
@@ -137,7 +133,6 @@ def test_interrupted_import_says_how_to_begin_again(target):
         assert "a part of the data" in running.error(130)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "text"),
     [
