@@ -192,6 +192,24 @@ def test_debts_survive_a_restart(server):
     assert restarted.machine.digest() == server.machine.digest()
 
 
+def test_deadline_of_a_deleted_key_changes_no_debt():
+    """Only a node that has not restarted still looks for expired keys at that time."""
+    server = Server()
+    server.write("QUORATE.FEED", "ADD", FEED, "session", 1)
+    server.write("SET", "lease", 1, "PX", 100)
+    server.write("DEL", "lease")
+    server.write("SET", "session", bytes(16_000))
+    limit = size(server) - 1
+    server.configure("maxmemory", limit)
+    assert server.write("SADD", "sessions", 1) == 1  # a debt, while the feed drops its long entry
+    assert size(server) < limit
+    restarted = server.restart()
+    for each in server, restarted:
+        each.now_ms += 200
+        each.enter()
+    assert restarted.machine.digest() == server.machine.digest()
+
+
 def test_level_7_has_no_reserve_until_it_is_raised():
     server = Server(7)
     server.write("SET", "data", JOB)

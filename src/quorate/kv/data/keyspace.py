@@ -395,7 +395,8 @@ class Keyspace:
             self.counts.expired += freed
             count -= freed
             count -= database.free_expired_fields(count)
-        self.repay(size - self.written_size, [])
+        if self.written_size < size:  # `next_ms` differs between nodes, so it must decide nothing
+            self.repay(size - self.written_size, [])
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
 
     @property
