@@ -191,3 +191,24 @@ def test_held_write_ends_when_its_node_is_cut_off(cluster, server):
     cluster.wait(9)
     assert outcomes(client) == ["NOTEXECUTED"]
     assert client.is_closed
+
+
+def test_pop_that_the_long_command_makes_too_late_is_repeated(cluster, server):
+    """It was answered `NOTEXECUTED` after its timeout, and a Celery worker exits at an error."""
+    cluster.ask(server, "RPUSH", "jobs", "x", "y")
+    cluster.slow_down(5)
+    cluster.client(cluster.leader, LONG)
+    worker = cluster.client(server, ("BRPOP", "other", "jobs", 1))
+    cluster.wait(6)
+    assert outcomes(worker) == [[b"jobs", b"y"]]
+    assert cluster.ask(server, "LLEN", "jobs") == 1
+
+
+@pytest.mark.long
+def test_writes_without_replies_wait_however_many_they_are(cluster, server):
+    """They were refused, which their client could not see."""
+    cluster.stall(6)
+    count = cluster.node_settings.limits.connection_pending + 1
+    cluster.client(server, ("CLIENT", "REPLY", "OFF"), *[INCR] * count)
+    cluster.wait(7)
+    assert cluster.ask(server, "GET", "n") == b"%d" % count

@@ -394,6 +394,12 @@ class BlockedClients:
         elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
             waiter.turn = 0
             self._request_read_index(waiter, now)
+        elif (
+            outcome.reply == TOO_LATE
+            and not waiter.is_closing
+            and self._pending.waits_for_long_command(now)
+        ):
+            self._serve(waiter, waiter.sources[0], 1, now)  # its time is up, but nil may be untrue
         elif waiter.is_speculating and _is_wrong_type(outcome.reply):
             self._wait_again(waiter, now)  # as in Redis, a key of another type wakes no waiter
         elif outcome.encoded:

@@ -147,7 +147,7 @@ class Timeouts:
         pending, connection = self._pending, slot.connection
         held = pending.held_writes
         if connection.id != NO_CLIENT and pending.waits_for_long_command(now):
-            return not (held.is_unwanted(slot) or may_write_twice(connection))
+            return slot.is_muted or not (held.is_unwanted(slot) or may_write_twice(connection))
         if request is None:  # otherwise it shares the fate of the request that it waits for
             return pending.is_busy or slot not in held.slots
         return self._makes_progress(slot, request, now)
