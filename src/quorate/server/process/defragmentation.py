@@ -35,6 +35,8 @@ _SLICE_S = 0.002
 _REST_S = 0.004
 _LONGEST_HOLD_S = 0.02
 """Unless memory is scarce, commands wait no longer for a run."""
+_LONGEST_SCARCE_HOLD_S = 1.0
+"""Well below the timeout of a command, which is not extended for a run."""
 _RETURNED_BYTES = 128 * MIB
 """Pages are returned during a run, and whenever the content has shrunk by this much.
 
@@ -75,6 +77,12 @@ class MemoryUse(NamedTuple):
     @property
     def is_scarce(self) -> bool:
         return self.resident > self.limit * _SCARCE_SHARE > 0
+
+    def hold_s(self, rested_s: float) -> float:
+        """Returns how long a run may hold up commands after they have had this much time."""
+        if self.is_scarce:
+            return min(rested_s, _LONGEST_SCARCE_HOLD_S)
+        return min(rested_s / 3, _LONGEST_HOLD_S)
 
 
 class RunSchedule:
@@ -190,11 +198,9 @@ class Defragmenter:
             jobs.are_held = True  # else a busy node might begin the next job at once
             while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
                 await asyncio.sleep(0)
-            share_s, use = time.monotonic() - rested_from_s, self._measure()
+            rested_s, use = time.monotonic() - rested_from_s, self._measure()
             self._is_full = use.resident > self._ceiling and use.limit > 0
-            if not use.is_scarce:
-                share_s = min(share_s / 3, _LONGEST_HOLD_S)
-            has_more = await self._work(steps, until_s=time.monotonic() + share_s)
+            has_more = await self._work(steps, until_s=time.monotonic() + use.hold_s(rested_s))
             jobs.are_held = False
             if not has_more:
                 return
