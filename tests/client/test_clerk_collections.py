@@ -182,7 +182,7 @@ def test_full_memory(one_node, clerk, key):
             with pytest.raises(OutOfMemoryError, match="CONFIG SET maxmemory"):
                 clerk.list(key).push_back("c")
             with pytest.raises(OutOfMemoryError):
-                clerk.transaction(lambda t: t.list(key).push_back("c"))
+                clerk.transaction(lambda t: t.list(key).push_back("c" * 100))
             assert clerk.list(key).pop_many(5) == [b"a", b"b"]
         finally:
             operator.call("CONFIG", "SET", "maxmemory", "0")

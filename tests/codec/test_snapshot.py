@@ -52,6 +52,7 @@ def test_header_and_end_differ(header, end):
         decode_snapshot_end(encode_snapshot_record(header))
 
 
+@pytest.mark.long
 @given(headers, st.data())
 def test_truncated_header_is_refused(header, data):
     encoded = encode_snapshot_record(header)

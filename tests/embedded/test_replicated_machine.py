@@ -68,6 +68,7 @@ async def test_state_survives_restarts_of_all_nodes(new_node):
             assert await three.query(None) == 6
 
 
+@pytest.mark.long
 async def test_other_nodes_go_on_without_the_leader(new_node):
     async with contextlib.AsyncExitStack() as stack:
         nodes = {node: await stack.enter_async_context(new_node(node)) for node in (1, 2, 3)}

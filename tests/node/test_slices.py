@@ -90,6 +90,7 @@ def await_replies(cluster, client, count=1, turn_us=TURN_US):
     return replies
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_long_write_costs_no_election_and_is_in_the_log_once(cluster, role):
     leader, began = cluster.leader, cluster.now

@@ -82,6 +82,7 @@ def test_recording_agrees_with_report(*, churn):
     assert max(state.commit_index for state in recording.states) == report.committed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("churn", [False, True])
 def test_states_are_ordered_and_distinct(*, churn):
     report, recording = recorded(SEED, churn=churn)

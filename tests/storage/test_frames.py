@@ -79,6 +79,7 @@ def test_frames_round_trip(contents):
     assert isinstance(found.tail, CleanEnd)
 
 
+@pytest.mark.long
 @given(contents_lists)
 def test_header_lies_in_one_sector(contents):
     for frame in scan_frames(file_of(*contents)).frames:

@@ -1,11 +1,13 @@
 """The histogram of `quorate bench`, compared with a sorted list."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from quorate.tools.bench.latencies import Latencies
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 10**10), min_size=1), st.integers(1, 30))
 def test_percentiles_are_less_than_one_percent_too_high(latencies_us, repeats):
     ordered = sorted(latencies_us * repeats)

@@ -187,6 +187,7 @@ def test_every_changed_byte_of_a_value_is_noticed(name):
             error_of(data[:position] + bytes([byte]) + data[position + 1 :])
 
 
+@pytest.mark.long
 @given(
     st.sampled_from(list(VALUES.values())),
     st.lists(st.tuples(st.integers(0, 60), st.integers(0, 3), st.binary(max_size=3)), max_size=4),

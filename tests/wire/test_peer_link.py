@@ -42,6 +42,7 @@ def test_messages_both_ways():
     assert a.receive(b.send(MESSAGES, 0)) == MESSAGES
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 6000), max_size=8))
 def test_messages_in_any_chunks(places):
     a, b = connected()

@@ -28,6 +28,7 @@ def test_backup_has_what_its_node_had(stored):
         assert replay_source(backup, None).machine.digest().hex() == digests_of(stored)["backup"]
 
 
+@pytest.mark.long
 def test_each_moment_of_the_archive_has_what_its_node_had(stored):
     levels = set()
     with open_source(str(stored / "archive")) as reader:

@@ -392,6 +392,7 @@ def test_empty_recording(shown):
     browser.press("+")
 
 
+@pytest.mark.long
 def test_dropped_messages_are_mentioned(shown):
     long = msgspec.structs.replace(SMALL, ended=9_000_000, messages_since=4_000_000)
     browser = shown(long)

@@ -134,6 +134,7 @@ def test_scan_continues_until_cursor_is_0():
     assert first.following.result_of([b"0", []]) == ([], None)
 
 
+@pytest.mark.long
 @given(st.text("ab*?[]\\^-", min_size=1), st.text("ab*?[]\\^-"))
 def test_scan_takes_prefix_literally(prefix, key):
     pattern = scan(prefix).arguments[3]

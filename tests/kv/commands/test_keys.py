@@ -39,6 +39,7 @@ def test_keys(server, pattern, found):
         assert reply == ErrorReply("ERR", text)
 
 
+@pytest.mark.long
 def test_same_keys_as_scan(server):
     keys = scanned(server, ("SCAN",), ("COUNT", 1000))
     assert keys == sorted(server.read("KEYS", "*"))

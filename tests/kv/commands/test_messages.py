@@ -89,12 +89,14 @@ def test_late_drop_spares_later_rows(server):
     assert server.machine.figures(is_entry_open=False).data_bytes == 0
 
 
-def test_full_table_refuses_growth_and_accepts_removals(server):
+@pytest.mark.parametrize(("level", "fitting"), [(7, 20), (8, 26)])
+def test_full_table_refuses_growth_and_accepts_removals(server, level, fitting):
+    server.level = level
     server.configure("maxmemory", "16mb")
-    topics = [b"c%d" % number + bytes(100_000) for number in range(25)]
+    topics = [b"c%d" % number + bytes(100_000) for number in range(50)]
     count(server, 1, dict.fromkeys(topics, 1))
-    assert taken(server, SubscribersCounted)[0].refused == set(topics[20:])
-    count(server, 1, {topics[0]: 0, topics[20]: 1})
+    assert taken(server, SubscribersCounted)[0].refused == set(topics[fitting:])
+    count(server, 1, {topics[0]: 0, topics[fitting]: 1})
     assert not taken(server, SubscribersCounted)[0].refused
 
 

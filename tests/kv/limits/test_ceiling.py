@@ -68,6 +68,7 @@ def test_greatest_ceiling(level, greatest):
     assert Server(level).configure("max-work-ms", greatest + 1) != OK
 
 
+@pytest.mark.long
 def test_retries_end_early_also_after_a_restart(server):
     assert overrun(server) == CEILING_MS
     for expected in [SHORT_WORK_MS] * MAX_SHORT_RETRIES + [SHORTEST_WORK_MS] * 2:
@@ -174,6 +175,7 @@ def similar_jobs_ms(script, count, *, number_at=2_900):
     return server.machine.entry_steps / STEPS_PER_MS
 
 
+@pytest.mark.long
 def test_similar_strings_take_linear_work_one_at_a_time():
     script = "while redis.call('LPOP', 'jobs') do end"
     assert similar_jobs_ms(script, 3_000) < 3.5 * similar_jobs_ms(script, 1_000)
@@ -184,6 +186,7 @@ def test_similar_strings_cost_what_they_have_in_common():
     assert similar_jobs_ms(script, 1_000) > 3 * similar_jobs_ms(script, 1_000, number_at=10)
 
 
+@pytest.mark.long
 def test_similar_strings_that_a_script_gathers_stay_counted():
     script = "local all = {} for n = 1, 2000 do all[n] = redis.call('LPOP', 'jobs') end"
     at_once = similar_jobs_ms("redis.call('LRANGE', 'jobs', 0, -1)", 2_000)

@@ -241,6 +241,7 @@ def to_bytes(word):
     return word if isinstance(word, bytes) else str(word).encode()
 
 
+@pytest.mark.long
 def test_full_cluster_serves_reads_and_deletions():
     server = Server()
     server.write("MSET", "string", bytes(16 * MIB), "longer", bytes(20 * MIB))

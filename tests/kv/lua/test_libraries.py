@@ -180,6 +180,7 @@ def test_results_and_steps_do_not_depend_on_earlier_runs():
     assert list(outcomes(calls)) == list(outcomes(calls[::-1]))[::-1]
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @pytest.mark.parametrize("name", ["math.pow", "math.atan2"])
 def test_special_pairs_of_numbers(redis, name):

@@ -33,6 +33,7 @@ def test_all_readers_get_what_follows_their_arrival_without_a_write(cluster):
     assert cluster.attempts() == 0
 
 
+@pytest.mark.long
 def test_many_readers_are_served_over_several_turns(cluster):
     readers = [cluster.leader.connect() for _ in range(READERS_PER_SERVED * MAX_SERVED + 1)]
     for reader in readers:

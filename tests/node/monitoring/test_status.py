@@ -150,6 +150,7 @@ def test_the_status_of_each_node(cluster):
             "draft_level": LATEST if LEVELS.draft else 0,
             "draft": LEVELS.draft,
             "overruns": [],
+            "planned_memory_bytes": 0,
             "running_ms": 0,
             "running_command": "",
             "far_behind_ms": 0,

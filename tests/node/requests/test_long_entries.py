@@ -78,6 +78,7 @@ def test_client_that_resends_writes_once(cluster, server, commands):
     assert server.node.gateway.is_idle
 
 
+@pytest.mark.long
 def test_write_does_not_begin_just_before_its_client_times_out(cluster, server):
     cluster.stall(5)
     leaving, staying = cluster.client(server, INCR), cluster.client(server, INCR)
@@ -142,6 +143,7 @@ def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_res
     assert outcomes(client) == [1, "UNAVAILABLE"]
 
 
+@pytest.mark.long
 def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster, server):
     cluster.stall(6)
     count = cluster.node_settings.limits.connection_pending
@@ -150,6 +152,7 @@ def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster
     assert outcomes(client) == ["NOTEXECUTED"] * count
 
 
+@pytest.mark.long
 def test_finding_says_what_is_running_and_since_when(cluster, server):
     cluster.stall(4)
     cluster.wait(3)

@@ -181,6 +181,7 @@ def test_lower_ceiling_passes_the_slow_scripts_of_many_clients(cluster):
     assert ["max-work-ms 10" in error for error in errors] == [False] + [True] * 5
 
 
+@pytest.mark.long
 def test_others_pass_slow_commands_on_collections(single):
     other = single.leader.connect()
     ask(single, other, "ZADD", "z", *[word for n in range(3_000) for word in (n, n)])

@@ -155,6 +155,7 @@ async def test_a_password_at_the_wrong_port_is_not_logged(members, authority, ca
     assert line.endswith("it sent the login of a client")
 
 
+@pytest.mark.long
 async def test_a_revocation_ends_open_links(members, authority):
     one, two = peer(ONE, members, authority), peer(TWO, members, authority)
     async with running(one, two):
