@@ -104,6 +104,8 @@ class Since:
     """Strings that collide in Lua have their true price, and are collected early."""
     RESERVE: Final = 8
     """A full cluster judges writes by what they do, and lends memory to those of workers."""
+    DROPPED_EVENTS: Final = 8
+    """Key-space events that a node cannot hold back are dropped, and do not undo their write."""
     SESSION_MEMORY: Final = 8
     """Stored replies count with their overhead, and closed or unused sessions make room."""
     SCRIPT_CACHE_MEMORY: Final = 8

@@ -128,3 +128,14 @@ def test_patterns_that_take_too_long_drop_events_and_not_the_command():
 def test_misses_and_unknown_classes_are_refused(text, reason):
     with pytest.raises(RefusedError, match=reason):
         parse_classes(text)
+
+
+@pytest.mark.parametrize(("level", "left"), [(7, 300), (8, 0)])
+def test_events_that_cannot_be_held_back_do_not_undo_a_removal(level, left):
+    server, keys = Server(level), [b"%060000d" % number for number in range(300)]
+    server.transact(*[("SET", key, 1) for key in keys])
+    server.configure("maxmemory", "60mb")
+    subscribe(server, "Kg")
+    server.transact(*[("DEL", key) for key in keys])
+    assert server.read("DBSIZE") == left
+    assert (MessagesDropped() in server.machine.take_events()) == (level == 8)

@@ -115,7 +115,7 @@ class Keyspace:
         self.evicts = self._marks_reads = False
         self.marks = Marks(DEFAULT_SETTINGS.eviction_policy, DATABASES)
         self.tolerated_bytes = self.refused_bytes = self.admitted_size = 0
-        self.has_reserve = False
+        self.has_reserve = self._drops_events = False
         self.reserve = Reserve()
         self.clock = Clock()
         self.scripts = ScriptStore()
@@ -155,15 +155,18 @@ class Keyspace:
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
             self.ceiling_ms = settings.ceiling_ms
             self.max_reply_bytes = _max_reply_bytes(settings)
-            self._limit_feeds()
+            self._limit_reports()
             self.resume_key_events()
             self.events.add(SettingsChanged(settings))
 
     def set_level(self, level: int) -> None:
         self.has_reserve = level >= Since.RESERVE
-        self._limit_feeds()
+        self._drops_events = level >= Since.DROPPED_EVENTS
+        self._limit_reports()
 
-    def _limit_feeds(self) -> None:
+    def _limit_reports(self) -> None:
+        """Bounds feeds and key-space events. The latter leave room for a script's own messages."""
+        self.notifier.max_held_bytes = self.max_reply_bytes * 7 // 8 if self._drops_events else 0
         room = self._margin if self.has_reserve else reserve_bytes(self.max_memory)
         self.feeds.max_size = self.max_memory + room if self.max_memory else 0
         self.feeds.assured_bytes = room if self.has_reserve else 0

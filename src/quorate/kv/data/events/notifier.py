@@ -103,6 +103,7 @@ class Notifier:
     Attributes:
         is_active: whether any event is published or recorded; read-only.
         reports_sets: whether a plain `SET` publishes events, apart from `expired`; read-only.
+        max_held_bytes: events are dropped once a recording holds this much of messages; 0: never.
     """
 
     def __init__(
@@ -110,6 +111,7 @@ class Notifier:
     ) -> None:
         self.is_active = False
         self.reports_sets = False
+        self.max_held_bytes = 0
         self._classes = 0  # the setting, or 0 if it lets no event be published
         self._recorder: Recorder | None = None
         self._publisher = publisher
@@ -158,5 +160,7 @@ class Notifier:
     def _spend(self, steps: int) -> None:
         if self._entry_steps + steps > self._max_steps:
             self._entry_steps = max(self._entry_steps, self._max_steps)
+            raise _OverBudgetError
+        if 0 < self.max_held_bytes < self._events.held_message_bytes:
             raise _OverBudgetError
         self._entry_steps += steps

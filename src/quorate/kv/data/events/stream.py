@@ -82,6 +82,11 @@ class EventStream:
     def __len__(self) -> int:
         return len(self._ready)
 
+    @property
+    def held_message_bytes(self) -> int:
+        """Equal on all nodes; see `add_message`."""
+        return self._journal.message_bytes if self._journal.is_open else 0
+
     def add(self, event: Event) -> None:
         if self.has_listener:
             is_held = self._journal.is_open and isinstance(event, StateChange)
