@@ -153,7 +153,10 @@ class FilledNode:
             time.sleep(0.1)
 
     def fill_and_delete(self, batch: Batch) -> None:
-        count, before, limit = 0, self.mib("used_memory_dataset"), self.mib("maxmemory")
+        count, before, limit = 0, float("inf"), self.mib("maxmemory")
+        while batch.kind == "evicted" and (data := self.mib("used_memory_dataset")) < before:
+            before = data  # the last batch may still be expiring
+            time.sleep(0.5)
         while self.mib("used_memory_dataset") < 0.9 * limit:
             self.send(batch.additions(range(count, count + batch.at_once)), batch.at_once)
             count += batch.at_once
