@@ -83,14 +83,17 @@ def test_process_follows_the_data_down(tmp_path):
 
 @pytest.mark.processes
 @pytest.mark.long
-def test_purge_returns_an_excess_that_is_tolerated(tmp_path):
+@pytest.mark.parametrize("mebibytes", [100, 300])
+def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
     with Cluster(tmp_path, nodes=1, serve_options=["--memory=4GiB"]) as cluster:
         cluster.start()
         with cluster.redis(1) as client:
-            for number in range(100):
+            for number in range(mebibytes):
                 client.setrange(str(number), MIB, "x")
+                client.setrange(str(number), 0, "x")
             client.delete(*map(str, range(0, 100, 5)))
             before = client.info()["used_memory_rss"]
             assert client.memory_purge()
             eventually(lambda: not client.info()["active_defrag_running"], "the end of the run")
             assert client.info()["used_memory_rss"] < before - 10 * MIB
+            assert {client.bitcount(key) for key in client.scan_iter()} == {8}

@@ -37,11 +37,6 @@ _LONGEST_HOLD_S = 0.02
 """Unless memory is scarce, commands wait no longer for a run."""
 _LONGEST_SCARCE_HOLD_S = 1.0
 """Well below the timeout of a command, which is not extended for a run."""
-_RETURNED_BYTES = 128 * MIB
-"""Pages are returned during a run, and whenever the content has shrunk by this much.
-
-Returning gigabytes at once would take longer than an election timeout.
-"""
 
 log = logging.getLogger("quorate")
 
@@ -124,8 +119,6 @@ class Defragmenter:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._most_content = 0  # since pages were last returned
-        self._returns_at_s = 0.0
         self._ceiling = 0.0  # of the process during a round
         self._is_full = False
 
@@ -142,33 +135,22 @@ class Defragmenter:
                 after = self._measure()
                 schedule.record_run(before, after, time.monotonic())
                 log.debug("defragmented from %s to %s", before, after)
-            elif before.content < self._most_content - _RETURNED_BYTES:
-                self._return_pages_if_due()
-                if not (before.is_walked or self._node.overview.figures.waiting_to_be_freed):
-                    self._most_content = 0
             await asyncio.sleep(_CHECK_PERIOD_S)
 
     def _measure(self) -> MemoryUse:
         overview, replica = self._node.overview, self._node.replica
         content = overview.figures.data_bytes + replica.raft_state_bytes
-        self._most_content = max(self._most_content, content)
         info, is_walked = overview.info, replica.taker.is_walking or replica.digester.is_walking
         return MemoryUse(
             resident_bytes(), info.startup_bytes, content, overview.memory_bytes, is_walked
         )
-
-    def _return_pages_if_due(self) -> None:
-        """Returns free pages often, in at most a tenth of the time."""
-        if (began_s := time.monotonic()) >= self._returns_at_s:
-            return_free_pages()
-            self._returns_at_s = began_s + max(_CHECK_PERIOD_S, 10 * (time.monotonic() - began_s))
 
     def _steps(self, *, is_asked: bool) -> Iterator[None]:
         node, machine, mover = self._node, self._node.state.machine, Mover()
         assert isinstance(machine, KeyValueMachine)
         while machine.free():
             yield
-        return_free_pages()
+        yield from return_free_pages()
         use = self._measure()
         if use.excess <= use.tolerance // 2 and not is_asked:
             return
@@ -186,7 +168,7 @@ class Defragmenter:
             yield from mover.end_round()
         drop_spare_objects()
         yield
-        return_free_pages()
+        yield from return_free_pages()
 
     async def _take_steps(self, steps: Iterator[None]) -> None:
         """Alternates with the node's jobs. If memory is scarce, both get equal time."""
@@ -194,7 +176,6 @@ class Defragmenter:
         while True:
             rested_from_s = time.monotonic()
             await asyncio.sleep(_REST_S)
-            self._return_pages_if_due()
             jobs.are_held = True  # else a busy node might begin the next job at once
             while jobs.is_busy:  # noqa: ASYNC110 - each turn runs a slice of the job
                 await asyncio.sleep(0)

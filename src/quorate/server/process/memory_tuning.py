@@ -4,11 +4,13 @@ import asyncio
 import contextlib
 import ctypes
 import gc
+import mmap
 import sys
 import threading
+from array import array
 from collections.abc import Iterator
 
-from quorate.runtime.memory import resident_bytes
+from quorate.runtime.memory import peak_resident_bytes, resident_bytes
 from quorate.server.tasks import running_tasks
 
 _C_LIBRARY = ctypes.CDLL(None)
@@ -20,6 +22,10 @@ _M_ARENA_MAX = -8
 
 _THREAD_STACK_BYTES = 1024 * 1024
 _LEAST_BYTES_FOR_REUSE = 2 * 1024 * 1024 * 1024
+
+_TRIMMED_AT_ONCE_BYTES = 256 * 1024 * 1024
+"""In a larger process `malloc_trim` would be too long a pause: 200 ms for each gigabyte."""
+_GAP_BYTES = (1024 * 1024, 128 * 1024, 16 * 1024)
 
 _AGED_AFTER_BYTES = 4 * 1024 * 1024
 _AGING_PERIOD_S = 0.2
@@ -79,11 +85,39 @@ def reuse_memory_of_large_values(memory_bytes: int) -> None:
     _set_allocator(_M_MMAP_THRESHOLD, memory_bytes // 512 if is_scarce else 1024 * 1024 * 1024)
 
 
-def return_free_pages() -> None:
-    """Makes the C library return the free pages inside its heap, which it never does unasked."""
-    trim = getattr(_C_LIBRARY, "malloc_trim", None)
-    if trim is not None:  # only glibc has it
-        trim(ctypes.c_size_t(0))
+def return_free_pages() -> Iterator[None]:
+    """Returns the free pages inside glibc's heap in steps, which glibc never does unasked."""
+    if not hasattr(_C_LIBRARY, "malloc_trim"):
+        return
+    if resident_bytes() > _TRIMMED_AT_ONCE_BYTES:
+        yield from _return_gaps()
+    if resident_bytes() <= _TRIMMED_AT_ONCE_BYTES:
+        _C_LIBRARY.malloc_trim(ctypes.c_size_t(0))
+
+
+def _return_gaps() -> Iterator[None]:
+    """Allocates the gaps of the heap, returns the pages within those blocks, and frees them."""
+    number, page = ctypes.c_size_t, mmap.PAGESIZE
+    allocate = ctypes.CFUNCTYPE(number, number)(("malloc", _C_LIBRARY))
+    heap_end = ctypes.CFUNCTYPE(number, number)(("sbrk", _C_LIBRARY))(0)
+    blocks, left = array("Q"), 2 * peak_resident_bytes()  # bounds it under any other allocator
+    try:
+        for size in _GAP_BYTES:
+            while left > 0 and (block := allocate(size)):
+                blocks.append(block)
+                left -= size
+                if block + size > heap_end:  # no gap of this size is left
+                    break
+                start, end = block + -block % page, block + size - (block + size) % page
+                if start < end:
+                    _C_LIBRARY.madvise(number(start), number(end - start), mmap.MADV_DONTNEED)
+                yield
+        while blocks:
+            _C_LIBRARY.free(number(blocks.pop()))
+            yield
+    finally:
+        for block in blocks:
+            _C_LIBRARY.free(number(block))
 
 
 def exempt_from_collection() -> None:
