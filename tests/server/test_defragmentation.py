@@ -41,6 +41,7 @@ def test_a_large_excess_gets_one_run_and_at_once_if_memory_is_scarce(steady, run
 
 def test_a_run_after_a_long_command_lets_no_write_time_out():
     assert [use(200).hold_s(rested_s) for rested_s in (0.01, 60)] == [0.01, 1]
+    assert use(170).hold_s(60) == 0.08
     assert use(120).hold_s(60) == 0.02
 
 

@@ -28,6 +28,8 @@ PATIENCE_S = 5.0
 """With ample memory an excess has to last this long, because new data may soon take its place."""
 _SCARCE_SHARE = 0.6
 """Memory is scarce if the process has more than this share of its limit."""
+_URGENT_SHARE = 0.75
+"""Beyond this share, keeping up with long commands matters more than short pauses."""
 _FULL_SHARE = 0.9
 
 _CHECK_PERIOD_S = 0.1
@@ -35,7 +37,8 @@ _SLICE_S = 0.002
 _REST_S = 0.004
 _LONGEST_HOLD_S = 0.02
 """Unless memory is scarce, commands wait no longer for a run."""
-_LONGEST_SCARCE_HOLD_S = 1.0
+_LONGEST_SCARCE_HOLD_S = 0.08
+_LONGEST_URGENT_HOLD_S = 1.0
 """Well below the timeout of a command, which is not extended for a run."""
 
 log = logging.getLogger("quorate")
@@ -75,6 +78,8 @@ class MemoryUse(NamedTuple):
 
     def hold_s(self, rested_s: float) -> float:
         """Returns how long a run may hold up commands after they have had this much time."""
+        if self.resident > self.limit * _URGENT_SHARE > 0:
+            return min(rested_s, _LONGEST_URGENT_HOLD_S)
         if self.is_scarce:
             return min(rested_s, _LONGEST_SCARCE_HOLD_S)
         return min(rested_s / 3, _LONGEST_HOLD_S)
