@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from quorate.kv.data.script_store import sha_of
 from quorate.kv.query import Query, read
+from quorate.kv.work import SHORT_WORK_MS
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.workloads.scripted_client import Script
@@ -26,6 +27,8 @@ _TRANSACTIONS = 0.2
 _FLUSHES = 0.02
 _ENDLESS = 0.005
 _DATABASE = 9
+_CEILING_MS = SHORT_WORK_MS + 1
+"""The least at which overruns are remembered."""
 _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "NOSCRIPT", "OOM", "EXECABORT"})
 
 _BODIES = {
@@ -78,7 +81,7 @@ class LuaClients:
     def work(self, _address: str) -> Script:
         """Runs scripts in pipelines and transactions, loads them, and removes them."""
         rng = self._rng
-        yield [self._draw_loading()]
+        yield [f"CONFIG SET max-work-ms {_CEILING_MS}", self._draw_loading()]
         while rng.random() > _RECONNECTS:
             lines = [self._draw_run() for _ in range(rng.choice((1, 1, 3)))]
             self._possible += len(lines)
