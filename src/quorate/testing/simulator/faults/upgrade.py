@@ -71,7 +71,7 @@ class Upgrade:
         beginning = rng.random()
         begins_with_latest = beginning < _BEGINS_WITH_LATEST
         earlier = UNANNOUNCED_LEVELS
-        if 1 - beginning < _BEGINS_WITH_PREVIOUS:
+        if 0 <= beginning - _BEGINS_WITH_LATEST < _BEGINS_WITH_PREVIOUS:
             earlier = Levels(1, LEVELS.highest - 1)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
