@@ -17,7 +17,7 @@ MAX_IDLE_US = 50_000_000
 """A cluster may end a session that was idle for a minute. Together with a lost reply, that would
 leave the outcome of a write unknown."""
 MAX_CLOSED_AT_ONCE = 256
-"""The requests for so many sessions fit into a socket's buffer, so closing never waits."""
+"""The requests for this number of sessions fit a socket's buffer, so closing never waits."""
 CLOSING_INTERVAL_US = 10_000_000
 """A process that closes a client for each task keeps its sessions for this long."""
 
