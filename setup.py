@@ -88,6 +88,8 @@ def extensions(sources: list[Path]) -> list[Extension]:
             sys.stderr.write(output.getvalue())
     if "warning:" in output.getvalue():
         sys.exit("the compiled code would differ from its source: change the lines named above")
+    # mypyc also lists its own headers, but not in a first build. Its version stands for them.
+    modules[0].depends = [*map(str, Path("build/mypyc/quorate").glob("*.h"))]
     for module in modules:
         module.include_dirs.append("build/mypyc/quorate")  # mypyc omits it for a dotted group name
         module.extra_compile_args = [*module.extra_compile_args, *C_OPTIONS]
