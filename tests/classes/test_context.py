@@ -124,6 +124,7 @@ def test_only_a_unit_test_advances_the_time(node):
         node.instance.context.advance(1)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from(["add", "add", "remove", "take"]), st.integers(0, 9))))
 def test_timer_table_is_like_a_sorted_list(steps):
     table, twin = TimerTable(), []

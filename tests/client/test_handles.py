@@ -51,6 +51,7 @@ def test_wrong_calls(clerk, use, error, text):
         use(clerk)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "error", "text"),
     [

@@ -69,6 +69,7 @@ def test_equal_batches_have_equal_bytes():
     assert encode_batch(first) == encode_batch(second)
 
 
+@pytest.mark.long
 @given(
     st.integers(1, 2**31),
     st.lists(st.binary(max_size=300), max_size=6).map(tuple),

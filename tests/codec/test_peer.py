@@ -104,6 +104,7 @@ def messages_of(kind: type) -> st.SearchStrategy[PeerMessage]:
 messages = st.one_of([messages_of(kind) for kind in MESSAGE_TYPES])
 
 
+@pytest.mark.long
 @given(messages)
 def test_message_round_trip(message):
     received = decode_message(encode_message(message))

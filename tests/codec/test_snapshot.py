@@ -33,6 +33,7 @@ headers = st.builds(
 ends = st.builds(SnapshotEnd, sections=numbers, checksum=numbers)
 
 
+@pytest.mark.long
 @given(headers)
 def test_header_round_trip(header):
     assert decode_snapshot_header(encode_snapshot_record(header)) == header

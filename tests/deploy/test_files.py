@@ -34,6 +34,7 @@ def test_selectors_find_the_pods():
             assert selector.get("matchLabels", selector) == labels
 
 
+@pytest.mark.long
 def test_pods_find_each_other_before_they_are_ready():
     spec = manifest("statefulset.yaml")["spec"]
     (service,) = (each for each in resources() if each["metadata"]["name"] == spec["serviceName"])

@@ -136,6 +136,7 @@ def release_2():
     return Shelf
 
 
+@pytest.mark.long
 async def test_a_new_command_is_refused_until_its_version_is_in_force(make):
     newer = release_2()
     async with make(AsyncEmbeddedNode, 1, size=2), make(AsyncEmbeddedNode, 2, size=2) as two:

@@ -82,6 +82,7 @@ async def test_other_nodes_go_on_without_the_leader(new_node):
             await leader.apply(b"1")
 
 
+@pytest.mark.long
 async def test_a_cancelled_call_mixes_up_no_replies(new_node):
     async with new_node(1) as one, new_node(2), new_node(3):
         await one.apply(b"1")

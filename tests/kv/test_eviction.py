@@ -71,6 +71,7 @@ def reported(server, *words, touches=True):
 # ---------------------------------------------------------------------- victims
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", POLICIES)
 def test_writes_succeed_at_the_cost_of_other_keys_in_all_databases(policy):
     server = cache(policy)
@@ -114,6 +115,7 @@ def test_marks_are_compared_and_go_with_their_policy():
     assert sum(map(len, server.machine.snapshot())) < LEAST_PLACES
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [policy for policy in POLICIES if policy[-3:] in {"lru", "lfu"}])
 @pytest.mark.parametrize("use", ["read", "script", "write"])
 def test_keys_in_use_stay(policy, use):

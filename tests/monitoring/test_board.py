@@ -45,6 +45,7 @@ def check_types(value):
             check_types(field)
 
 
+@pytest.mark.long
 def test_board_fits_the_schema():
     package = "grafana_foundation_sdk"
     pytest.importorskip(f"{package}.cog.plugins").register_default_plugins()

@@ -144,6 +144,7 @@ def test_a_transaction_of_many_commands_does_not_wait_until_it_is_sent_again(clu
     assert cluster.now - began < 5 * SECOND
 
 
+@pytest.mark.long
 def test_read_waits_beyond_its_timeout_and_a_write_not_until_it_is_sent_again(cluster):
     leader = cluster.leader
     write_for(cluster, leader, 6)

@@ -316,6 +316,7 @@ def test_age_survives_restart(cluster):
     assert status(server)["snapshot_age_ms"] >= 5000
 
 
+@pytest.mark.long
 def test_repeated_write_after_restart(
     on_demand,
 ):

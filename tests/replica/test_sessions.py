@@ -201,6 +201,7 @@ def test_too_many_reply_bytes(owner):
     assert submit(3, 1, b"c") == (b"xyz",)
 
 
+@pytest.mark.long
 def test_default_windows():
     cluster = Cluster(SessionLimits())
     client, node = cluster.open(), cluster.open(NODE, 1)

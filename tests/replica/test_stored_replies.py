@@ -146,6 +146,7 @@ def test_short_replies_are_bounded_and_cost_a_modest_client_nothing(monkeypatch)
         assert submit(each, 2, 0, 1, window, **repeat) == (DROPPED,) * 1024
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(-9, 3), st.integers(1, 12), st.sampled_from([b"", b"w"]))))
 @example([(0, 9, b"w"), (0, 5, b""), (3, 6, b"w"), (0, 2, b"w"), (0, 6, b""), (9, 1, b"w")])
 def test_folding_changes_only_the_replies_to_repetitions(steps):

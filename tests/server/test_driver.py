@@ -212,6 +212,7 @@ def test_a_client_is_not_read_from_while_it_has_too_much_unanswered(
     run_on_loop(test)
 
 
+@pytest.mark.long
 def test_a_client_that_does_not_read_gets_all_its_replies_when_it_does(
     new_server: NewServer, run_on_loop: Run
 ) -> None:
@@ -270,6 +271,7 @@ def test_floods_of_requests_are_taken_in_by_turns(new_server: NewServer, run_on_
     run_on_loop(test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ends", [False, True])
 @pytest.mark.interpreted
 def test_long_replies_that_wait_for_their_turn_come_in_order_and_before_the_end(

@@ -137,6 +137,7 @@ def test_a_late_member_has_no_vote_before_a_leader_has_let_it_in():
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
 
+@pytest.mark.long
 def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_directory():
     """It acknowledged writes, and after the loss of its disk the other founder took the new one."""
     cluster = Founders()
@@ -150,6 +151,7 @@ def test_a_late_member_gets_no_entry_before_the_founders_have_committed_its_dire
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
 
+@pytest.mark.long
 def test_a_late_member_replaces_the_leader_that_has_just_let_it_in():
     cluster = Founders()
     cluster.start_some(1, 2, then_s=13)
@@ -186,6 +188,7 @@ def test_a_second_founding_never_mixes_with_the_first(lost):
     assert cluster.servers[1].happened["servers refused"]
 
 
+@pytest.mark.long
 def test_an_empty_member_forgets_a_cluster_whose_disks_are_all_lost():
     """Node 3 refused the new directory of node 2 for ever, as one that was replaced."""
     cluster = Founders()

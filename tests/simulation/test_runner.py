@@ -65,6 +65,7 @@ def test_left_out_fault_changes_no_other():
     assert after == {kind: count for kind, count in before.items() if kind != missing}
 
 
+@pytest.mark.long
 def test_left_out_client_does_nothing():
     world = World(OPTIONS)
     assert {"clerk-0", "plain-1", "reader-0"} <= set(world.clients)

@@ -71,6 +71,7 @@ def flip(data: bytes, at: int, mask: int = 0xFF) -> bytes:
     return data[:at] + bytes([data[at] ^ mask]) + data[at + 1 :]
 
 
+@pytest.mark.long
 @given(contents_lists)
 def test_frames_round_trip(contents):
     found = scan_frames(file_of(*contents))
@@ -242,6 +243,7 @@ def test_changed_padding_is_damage():
     )
 
 
+@pytest.mark.long
 def test_two_changed_bits_are_damage():
     data = encode_frame(b"abcd", sequence=1, offset=0)
     for one, two in itertools.combinations(range(len(data) * 8), 2):
@@ -308,6 +310,7 @@ def test_read_frame_reasons():
     assert "this is frame 1 where 2 should be" in frames_read(twice * 2)[1].reason
 
 
+@pytest.mark.long
 @given(
     st.binary(max_size=60),
     st.lists(st.sampled_from([b"x", bytes(511), bytes(512), bytes(700), b"y" * 600]), max_size=6),

@@ -122,6 +122,7 @@ def test_power_loss_at_any_operation(seed):
         live(disk, rng, possible, writes=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(60))
 def test_repeated_crashes(seed):
     """Also while a start repairs the log."""
@@ -161,6 +162,7 @@ def create_log(disk: MemoryDisk) -> None:
     WriteAheadLog.create(disk, segment_size=SEGMENT_SIZE)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_opened_log_is_durable(seed):
     """For the log alone, since a store syncs more: a kill, a restart, and a power loss."""
@@ -296,6 +298,7 @@ def test_restart_rewrites_an_unsynced_frame():
         assert state_of(open_store(disk)) == (5, NodeId(2), ())
 
 
+@pytest.mark.long
 def test_torn_frame_never_comes_back():
     """After a torn frame, the node writes other, smaller frames."""
     torn = 0

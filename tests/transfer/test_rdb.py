@@ -179,6 +179,7 @@ def test_every_cut_is_noticed():
         assert f"ends too early, at byte {size}:" in error_of(ALL[:size])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", VALUES)
 def test_every_changed_byte_of_a_value_is_noticed(name):
     data = file(item(*VALUES[name][:2]))

@@ -34,6 +34,7 @@ def test_frames_in_any_chunks(sent, size):
     assert reader.pending_bytes == 0
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=20), max_size=4))
 def test_parts_of_a_body_give_the_same_frame(parts):
     output = [b"before"]

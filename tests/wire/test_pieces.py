@@ -125,6 +125,7 @@ def test_pieces_have_minimum_length(speed):
     assert min(sizes[:-1]) >= MIN_BYTES_ON_THE_LINE // SMALLEST_SHARE
 
 
+@pytest.mark.long
 def test_latency_increase_is_learned():
     line = Line(bytes_per_s=1000 * MBIT)
     line.latency_us = 100_000
@@ -133,6 +134,7 @@ def test_latency_increase_is_learned():
     assert len(line.arrived) == 20
 
 
+@pytest.mark.long
 def test_slower_line_shrinks_window():
     line = Line(bytes_per_s=1000 * MBIT)
     line.send(*[entries(number, MIB) for number in range(1, 11)])

@@ -47,6 +47,7 @@ def recover(data_dir):
     return run
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("arguments", [(), NEW_CLUSTER])
 def test_without_force_it_only_shows(recover, data_dir, arguments):
     before = contents(data_dir)

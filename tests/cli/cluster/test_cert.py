@@ -99,6 +99,7 @@ def test_members_from_configuration_file():
     handshake("tls/node-7", "all.test")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "members"),
     [
@@ -127,6 +128,7 @@ def test_revocation_covers_earlier_certificates_and_no_later_one():
     assert files()["node-1.key"] != Path("old/node-1.key").read_bytes()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
@@ -173,6 +175,7 @@ def test_revoked_key_that_is_copied_back_gets_no_certificate(line):
         run(line)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", [("tls", "new"), ("new", "tls")])
 def test_revocation_during_a_change_of_the_authority(order):
     """Only the first list of the file was kept."""

@@ -197,6 +197,7 @@ def place(browser, canvas, across, down):
     return left + 92 + (width - 92) * across, top + height * down
 
 
+@pytest.mark.long
 def test_page_opens_with_the_failure(shown):
     browser = shown(SMALL)
     assert browser.ask("document.title") == "failed: Seed 17"
@@ -232,6 +233,7 @@ def test_steps_through_events(shown):
     assert browser.ask("document.getElementById('on').disabled")
 
 
+@pytest.mark.long
 def test_long_steps_skip_details(shown):
     browser = shown(SMALL)
     browser.press("Home")
@@ -245,6 +247,7 @@ def test_long_steps_skip_details(shown):
     assert server_rows(browser)[1][1:] == ["down", "lost power"]
 
 
+@pytest.mark.long
 def test_filters_hide_messages(shown):
     browser = shown(SMALL)
     browser.press("0")
@@ -265,6 +268,7 @@ def test_filters_hide_messages(shown):
     assert not any(event.startswith("1 → 2") for event in listed_events(browser))
 
 
+@pytest.mark.long
 def test_search_finds_events(shown):
     browser = shown(SMALL)
     browser.press("0")
@@ -285,6 +289,7 @@ def test_search_finds_events(shown):
     assert drawing(browser, "calls") != before  # another call is selected now
 
 
+@pytest.mark.long
 def test_jump_to_the_failure(shown):
     browser = shown(SMALL)
     browser.press("Home")
@@ -303,6 +308,7 @@ def test_jump_to_the_failure(shown):
     assert clock(browser) == 0.0035
 
 
+@pytest.mark.long
 def test_overview_is_a_slider(shown):
     browser = shown(SMALL)
     x, y = place(browser, "overview", 0.25, 0.5)
@@ -318,6 +324,7 @@ def test_overview_is_a_slider(shown):
     assert now == pytest.approx(7_500, abs=100)
 
 
+@pytest.mark.long
 def test_wheel_zooms_and_drag_moves(shown):
     browser = shown(SMALL)
     browser.press("0")
@@ -337,6 +344,7 @@ def test_wheel_zooms_and_drag_moves(shown):
     assert browser.text("#span") == closer
 
 
+@pytest.mark.long
 def test_mouse_shows_and_selects(shown):
     browser = shown(SMALL)
     browser.press("0")
@@ -354,6 +362,7 @@ def test_mouse_shows_and_selects(shown):
     assert "follower → candidate" in browser.text("#details")
 
 
+@pytest.mark.long
 def test_play_and_stop(shown):
     browser = shown(SMALL)
     browser.press("Home")
@@ -369,12 +378,14 @@ def test_play_and_stop(shown):
     assert clock(browser) == stopped > 0
 
 
+@pytest.mark.long
 def test_light_and_dark_mode(shown):
     light = drawing(shown(SMALL), "lanes")
     dark = drawing(shown(SMALL, dark=True), "lanes")
     assert light != dark
 
 
+@pytest.mark.long
 def test_operator_is_no_fault(shown):
     wanted = RecordedFault(at=9_500, until=None, what="operator: remove", nodes=(2,))
     browser = shown(msgspec.structs.replace(SMALL, marks=(*SMALL.marks, wanted)))
@@ -385,6 +396,7 @@ def test_operator_is_no_fault(shown):
     assert "without power: node 2" in listed_events(browser)
 
 
+@pytest.mark.long
 def test_empty_recording(shown):
     browser = shown(EMPTY)
     assert "Nothing was recorded" in browser.text("#note")

@@ -298,6 +298,7 @@ def test_reads_are_final(seed):
         assert unknown & shown == unknown & final
 
 
+@pytest.mark.long
 def test_runs_have_every_outcome():
     """Otherwise the two tests above would prove little."""
     kinds = Counter()

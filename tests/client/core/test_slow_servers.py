@@ -94,6 +94,7 @@ class World:
             event()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("others", list(combinations_with_replacement(list(Kind)[1:], 2)))
 def test_serving_server_is_found(others):
     for kinds in dict.fromkeys(permutations((Kind.LEADS, *others))):

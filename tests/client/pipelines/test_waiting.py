@@ -87,6 +87,7 @@ def test_busy_queue_costs_one_round_trip():
     assert sent == [b"QUORATE.BATCH"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "pop",
     [

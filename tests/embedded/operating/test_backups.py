@@ -44,6 +44,7 @@ def test_restore_makes_a_cluster_that_others_join(fleet, saved, source, items):
     assert fleet.start(3, **options).call(Shelf.count) == items + 1
 
 
+@pytest.mark.long
 def test_what_needs_the_class_is_refused_and_a_survivor_is_recovered(fleet, saved):
     for arguments, complaint in (
         (["export", "--from", saved, "-"], b"has no keys"),

@@ -55,6 +55,7 @@ def test_comparisons(server, condition, is_met, is_met_by_none):
     assert server.read("EXISTS", "s") == (not is_met)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "reply", "probe", "found"),
     [

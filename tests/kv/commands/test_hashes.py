@@ -169,6 +169,7 @@ TestLife = pytest.mark.long(Life.TestCase)
 TestLife.settings = settings(few_examples, stateful_step_count=30)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("read_before", range(0, 12, 2))
 @pytest.mark.parametrize("removal", [("DEL", "new"), ("RENAME", "new", "newer"), ("PING",)])
 def test_value_gets_another_key_during_a_snapshot(read_before, removal):

@@ -66,6 +66,7 @@ def test_writes_keep_the_time_to_live_and_a_running_snapshot(count):
     assert server.restored(sections).read("GET", "a") == string
 
 
+@pytest.mark.long
 def test_limits():
     server = Server(6, max_value_bytes=5000)
     assert "exceeds" in server.write("PFADD", "a", *range(2000)).text

@@ -67,6 +67,7 @@ def names():
     return server, sorted(names)
 
 
+@pytest.mark.long
 @settings(max_examples=15)
 @given(st.lists(st.sampled_from(b"aab***?[]^\\"), max_size=6).map(bytes))
 @example(b"*" + b"?" * 100 + b"*")  # the long name is too long for the regular expression

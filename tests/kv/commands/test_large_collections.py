@@ -94,6 +94,7 @@ def steps_of(line, count, length=0, level=7):
     return call.steps
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [*READS, *ADDITIONS, *REMOVALS])
 def test_pauses_change_no_result(line):
     whole, sliced, words = filled(MANY), filled(MANY), words_of(line, MANY)
@@ -139,6 +140,7 @@ def test_a_write_pays_before_it_changes_anything(line):
     assert content(call) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [*ADDITIONS, *REMOVALS])
 def test_an_undo_with_pauses_brings_everything_back(line):
     call = filled(600)
@@ -157,6 +159,7 @@ def nearly_full(level=7):
     return call
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ADDITIONS)
 def test_what_would_not_fit_changes_nothing_from_level_7_on(line):
     call, words = nearly_full(), words_of(line, 130, 10_000)
@@ -250,6 +253,7 @@ def test_more_sets_than_stay_unpacked_give_the_same_result():
     assert scores == [b"m2", 1100, b"m0", 1101, b"m1", 1101]
 
 
+@pytest.mark.long
 def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
     call = filled(MANY)
     call.keyspace.begin_recording()

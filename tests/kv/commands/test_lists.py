@@ -116,6 +116,7 @@ def test_an_element_that_is_too_long_changes_nothing(line):
     assert server.read("LRANGE", "a", 0, -1) == [b"x"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("level", "length_mib"), [(6, 17), (7, 33)])
 def test_no_element_is_lost_with_a_reply_that_is_too_large(level, length_mib):
     server = with_list(bytes(length_mib * 2**20), level=level)

@@ -66,6 +66,7 @@ def test_writes_without_effect_leave_watched_keys_alone():
     assert server.transact(("SCARD", "s"), watched=watched) == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("size", "count"), [(20, 1), (20, 19), (20, -50), (600, 30), (600, -30), (600, 300)]
 )

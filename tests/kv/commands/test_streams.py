@@ -156,6 +156,7 @@ def test_a_command_at_the_ceiling_on_work_changes_nothing(server):
     assert server.write("XGROUP", "DELCONSUMER", "s", "g", "ann") == 2500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("setting", "count", "value"),
     [(("max-work-ms", 10), 1500, "v"), (("maxmemory", "40mb"), 3, "v" * 5_000_000)],
@@ -194,6 +195,7 @@ def test_a_stream_without_entries_and_with_many_consumers_is_freed_in_steps(serv
     assert [server.machine.free() for _ in range(5)][::4] == [True, False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "calls",
     [

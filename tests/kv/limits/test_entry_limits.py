@@ -117,6 +117,7 @@ def test_limit_of_an_earlier_level_was_chosen():
 # ---------------------------------------------------------------------- work
 
 
+@pytest.mark.long
 def test_ceiling_holds_for_the_sum_of_a_transaction():
     server = Server()
     server.configure("max-work-ms", 10)

@@ -97,6 +97,7 @@ def test_single_command_of_a_worker_is_executed(server, call):
     assert not isinstance(server.write(*call.split()), ErrorReply)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", [script, transaction])
 @pytest.mark.parametrize(
     "calls",
@@ -131,6 +132,7 @@ def test_script_with_a_shebang_can_remove(server):
     assert script(server, "DEL queue", shebang="#!lua\n") is None
 
 
+@pytest.mark.long
 def test_worker_loses_no_job_to_a_producer_that_looks_like_a_worker(server):
     most = size(server) + reserve_bytes(1)
     writes = ([("ZADD", "user:all", 1, n), ("HSET", f"user:{n}", "data", JOB)] for n in count())

@@ -9,6 +9,7 @@ from tests.support.slice_timers import run_in_slices
 from quorate.kv.parts import release, sorted_in_parts, string_parts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [0, 100, 8_193, 40_000])
 @pytest.mark.parametrize("different", [1, 3, 1_000, 10**9])
 def test_sorting_in_parts_is_stable_and_pauses(count, different):

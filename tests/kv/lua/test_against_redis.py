@@ -129,6 +129,7 @@ FUNCTIONS = """assert getmetatable ipairs next pairs pcall rawequal rawget rawse
     redis.set_repl setmetatable"""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", FUNCTIONS.split())
 def test_function_with_any_arguments(redis, name):
     values = ["nil", "false", "2", "-1.5", "'11'", "'x'", "{5, 6}"]

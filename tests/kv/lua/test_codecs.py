@@ -71,6 +71,7 @@ def test_generated_calls_have_one_result_and_one_price(only_lua, name, count):
         check(only_lua, generate(name, random))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "document",
     [
@@ -181,6 +182,7 @@ LARGE_CALLS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("script", "argument"), LARGE_CALLS, ids=range(len(LARGE_CALLS)))
 def test_large_call_pauses_and_its_unfinished_result_counts(script, argument):
     assert run_in_slices(lambda: run(script, argument))[1] > 10

@@ -62,6 +62,7 @@ def agree(name, ours, theirs):
     return name.startswith("cmsgpack.unpack") and b"cannot be the key" in ours[-1]
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @pytest.mark.skipif(
     platform.machine() != "x86_64", reason="Redis's results depend on the processor"
@@ -118,6 +119,7 @@ def test_libraries_have_the_names_of_redis(redis, library):
     assert set(run(source)) == set(redis.execute("EVAL", source, "0"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SLOW_CALLS)
 @pytest.mark.processor(2)
 def test_slow_calls_meet_a_limit(name):

@@ -14,6 +14,7 @@ from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import ErrorReply
 
 
+@pytest.mark.long
 @pytest.mark.processor(2)
 @pytest.mark.parametrize("name", ENDLESS)
 def test_endless_script_meets_a_limit(name):

@@ -14,6 +14,7 @@ ENDLESS = "redis.call('INCR', 'n') while true do end"
 TOO_MUCH = "string.rep('x', 2e9)"
 
 
+@pytest.mark.long
 @needs_redis(7, 2)
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_same_replies_as_redis(redis, protocol):

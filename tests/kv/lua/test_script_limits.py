@@ -313,6 +313,7 @@ def test_script_that_outgrows_maxmemory_is_undone(call):
 # ---------------------------------------------------------------------- pauses
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [
@@ -345,6 +346,7 @@ def test_script_of_level_6_pauses_at_its_commands():
     assert run_in_slices(lambda: Server(6).write("EVAL", script, 0))[1] >= 9
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("catcher", [*CATCHERS, SORT, "f()"])
 @pytest.mark.parametrize("body", ["", "redis.pcall('many')", "big()"])
 def test_script_cannot_catch_its_cancellation(catcher, body):

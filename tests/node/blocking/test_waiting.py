@@ -16,6 +16,7 @@ from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import Levels
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("wait", "push", "reply"),
     [
@@ -64,6 +65,7 @@ def test_worker_that_returns_during_a_push_does_not_wait_for_a_heartbeat(cluster
     assert worker.take_replies() == [[b"k", b"a"], [b"k", b"b"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize(
     ("wait", "push"),
@@ -98,6 +100,7 @@ def test_push_that_fails_leaves_the_waiter_waiting(cluster):
     assert waiter.take_replies() == [[b"k", b"b"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("wait", "other_type", "push"),
     [

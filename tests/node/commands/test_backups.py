@@ -232,6 +232,7 @@ def test_no_room_for_the_snapshot(cluster):
     assert values_in(fetch(cluster, client, prepare(cluster, client)), "a") == [LARGE]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "lacking"),
     [

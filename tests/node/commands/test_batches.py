@@ -69,6 +69,7 @@ def test_batch_stops_at_large_replies(cluster):
     assert one.batch(3, "INCR n") == [1, 1]
 
 
+@pytest.mark.long
 def test_only_quick_scripts_share_an_entry(cluster):
     one = Batcher(cluster)
     lines = ["EVAL return(redis.call('INCR','n')) 0"] * 20

@@ -92,6 +92,7 @@ def test_sets_beside_local_commands_in_a_transaction(cluster):
     assert talk.client.take() == b"*4\r\n:2\r\n~2\r\n$1\r\na\r\n$1\r\nb\r\n_\r\n,1.5\r\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "lines",
     [

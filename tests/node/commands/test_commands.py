@@ -89,6 +89,7 @@ SAME_IN_BOTH = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize(("words", "reply"), SAME_IN_BOTH, ids=shown)
 def test_a_command_answers_as_in_redis(cluster, client, protocol, words, reply):
@@ -114,6 +115,7 @@ DIFFERENT = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("words", "in_resp2", "in_resp3"), DIFFERENT, ids=shown)
 def test_what_resp3_words_differently(cluster, client, words, in_resp2, in_resp3):
     assert ask(cluster, client, *words) == in_resp2
@@ -310,6 +312,7 @@ WRONG = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("words", "error"), WRONG, ids=shown)
 def test_what_is_refused(cluster, client, words, error):
     assert ask(cluster, client, *words) == error
@@ -335,6 +338,7 @@ UNKNOWN = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("words", "text"), UNKNOWN, ids=shown)
 def test_unknown_command_shows_arguments(cluster, client, words, text):
     assert ask(cluster, client, *words) == f"-ERR {text}\r\n".encode()
@@ -497,6 +501,7 @@ WRONG_ONCE = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("words", "text"), WRONG_ONCE, ids=shown)
 def test_wrong_call_is_refused_at_once(cluster, client, words, text):
     before = cluster.leader.node.raft.last_index

@@ -105,6 +105,7 @@ def test_default_cannot_be_opened_while_nodes_have_a_password(admin):
     assert admin("ACL SETUSER default nopass") == ["ERR"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "line",
     [
@@ -233,6 +234,7 @@ def test_a_write_is_repeated_across_the_raise_to_level_4(write):
     assert after(f"{once} {write}", f"{once} SET k other") == [*reply, "MISMATCH"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_a_node_that_starts_alone_answers_its_administrator(secure, admin, has_snapshot):
     if has_snapshot:

@@ -47,6 +47,7 @@ def shared(admin):
     return {name: info for name, info in zip(names, infos, strict=True) if info}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("category", [each for each in CATEGORIES if each != "quorate"])
 def test_each_command_of_a_category_is_refused(both, admin, shared, category):
     ours, theirs = (

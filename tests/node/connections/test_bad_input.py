@@ -44,6 +44,7 @@ def is_alive(cluster):
     return replies == [[b"OK", b"yes"]] * len(clients)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("request_", "error"), MALFORMED, ids=lambda value: repr(value)[:30])
 def test_malformed_frame_ends_connection(cluster, request_, error):
     server = cluster.followers[0]

@@ -33,6 +33,7 @@ def with_followers(status, *changes):
 DOWN, LEARNER = {"is_in_touch": False}, {"votes": False}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("nodes", "changes", "action"),
     [

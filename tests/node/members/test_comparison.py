@@ -58,6 +58,7 @@ def restart(cluster, *servers):
     cluster.run_until_led()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("levels", [Levels(1, 1), Levels(1, 6), LEVELS], ids=str)
 @pytest.mark.parametrize("leads", [True, False])
 def test_one_write_with_another_reply_is_found_in_an_idle_cluster(levels, leads):
@@ -200,6 +201,7 @@ def test_quarantined_nodes_alone_do_not_stop_the_last_one():
     assert re.findall(r"heal (\d)", str(failure.value)) == [str(one.id), str(other.id)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_command_that_differs_on_each_node_in_turn_leaves_one_node_serving(size):
     """All nodes judge before any hears of a quarantine."""
@@ -262,6 +264,7 @@ def fill(cluster, keys=3_000):
     ask(cluster, "MSET", *(word for number in range(keys) for word in (f"k{number}", "v" * 100)))
 
 
+@pytest.mark.long
 def test_a_digest_is_that_of_its_index_while_writes_go_on_and_a_snapshot_waits():
     cluster = start()
     fill(cluster)

@@ -141,6 +141,7 @@ def test_replies_that_are_never_acknowledged_fit_into_a_small_node():
     assert len(ask(cluster, *writes[-1])) == 2 * MIB
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("steps", range(8))
 def test_a_first_leader_that_ends_early_leaves_no_cluster_without_a_limit(steps):
     cluster = Cluster(memories=ALL_LARGE)

@@ -54,6 +54,7 @@ def test_set_has_no_options(cluster, client, options):
     assert ask(cluster, client, "GET", "k") == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["SELECT 1", "SELECT 15", "SWAPDB 0 1", "SWAPDB 3 0"])
 def test_there_is_one_database(cluster, client, command):
     client.send_raw(f"{command}\r\nSET k w\r\nGET k\r\nPING\r\nSELECT 0\r\nGET k\r\n".encode())

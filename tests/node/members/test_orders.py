@@ -55,6 +55,7 @@ def wait(cluster):
     cluster.run(STAMP_TTL_US + SECOND)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("meanwhile", [replace_learner, lead_a_later_term, wait])
 def test_late_orders_do_nothing(with_learner, meanwhile):
     cluster, old = with_learner, stamp(with_learner)
@@ -66,6 +67,7 @@ def test_late_orders_do_nothing(with_learner, meanwhile):
     assert leader.node.raft.configuration == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", ORDERS)
 def test_order_with_a_fresh_stamp_is_executed(with_learner, words):
     reply = order(with_learner, *words, *stamp(with_learner))

@@ -53,6 +53,7 @@ def test_it_still_counts_for_the_majority(cluster):
     assert ask(cluster, cluster.leader, "INCR", "n") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("turns", range(8))
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_commands_that_wait_get_nothing_from_its_state(cluster, role, turns):
@@ -118,6 +119,7 @@ def test_a_leader_hands_over_at_once_and_passes_no_result_on(cluster):
     assert client.take_replies() == [2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_it_is_not_elected_while_another_node_can_be(seed):
     cluster = Cluster(seed=seed)
@@ -130,6 +132,7 @@ def test_it_is_not_elected_while_another_node_can_be(seed):
     assert other.node.raft.current_term == term + 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_the_cluster_goes_on_if_only_its_log_has_a_committed_write(seed):
     cluster = Cluster(seed=seed)
@@ -161,6 +164,7 @@ def test_the_cluster_goes_on_if_the_other_voter_does_not_know_that_it_votes():
     assert ask(cluster, new, "INCR", "n") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("second", range(4))
 def test_two_of_five_do_not_hand_over_to_each_other_for_ever(second):
     cluster = Cluster(5, features=(COMPARISON,))
@@ -198,6 +202,7 @@ def test_a_full_disk_still_gets_the_mark(cluster):
     assert server.node.status().quarantine is not None
 
 
+@pytest.mark.long
 def test_it_sends_no_snapshot_even_if_the_cluster_has_to_wait():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=4096))
     leader = cluster.run_until_led()

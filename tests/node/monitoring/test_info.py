@@ -187,6 +187,7 @@ def test_durations_run_from_arrival_to_reply(single):
     }
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(1, LONGEST_US), min_size=1), st.integers(1, 1000))
 def test_quantile_is_close_to_that_of_the_sorted_durations(durations, per_thousand):
     histogram = Histogram()

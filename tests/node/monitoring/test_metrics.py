@@ -39,6 +39,7 @@ def by_label(metrics, name):
     return {match[1]: value for match, value in found.items() if match and value}
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 2**24) | st.sampled_from([*BOUNDS_US, *(b + 1 for b in BOUNDS_US)])))
 def test_histogram_counts_like_its_twin(durations):
     histogram = Histogram()

@@ -122,6 +122,7 @@ def test_write_that_the_long_command_postpones_is_executed_after_unknown(cluster
     assert cluster.ask(server, "GET", "n") == b"1"
 
 
+@pytest.mark.long
 def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server):
     cluster.slow_down(7)
     client = cluster.client(server, LONG, ("GET", "n"), INCR)

@@ -291,6 +291,7 @@ BELIEVED = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("data", [*REPEATED, *BELIEVED])
 @pytest.mark.parametrize("words", [("APPEND", "k", "x"), ("ONCE", "{}", 1, 0, "APPEND", "k", "x")])
 def test_nonsense_answer_is_ignored(cluster, words, data):
@@ -354,6 +355,7 @@ def test_other_connections_do_not_delay(cluster, last):
     assert others.take() == NOT_EXECUTED * 2 + UNAVAILABLE + NOT_EXECUTED
 
 
+@pytest.mark.long
 def test_late_write_times_out_in_time(
     cluster,
 ):
@@ -444,6 +446,7 @@ def test_expired_session_reports_unknown():
     assert value_of(cluster, "k") == b"otheragain"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 3])
 def test_idle_node_keeps_its_session(size):
     cluster = Cluster(

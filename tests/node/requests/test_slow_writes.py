@@ -81,6 +81,7 @@ def test_quick_script_is_throttled_when_it_gets_many_arguments(single, name):
     assert single.leader.node.state.last_applied - first >= 6
 
 
+@pytest.mark.long
 def test_quick_scripts_share_entries_and_keep_their_order(cluster):
     first = cluster.leader.node.state.last_applied
     client = sending(cluster.leader, (encode(*COUNT) + encode("INCR", "n")) * 200)
@@ -172,6 +173,7 @@ def test_faulty_scripts_of_a_pipeline_do_not_each_run_to_the_ceiling(cluster, ro
     assert replies[1::2] == [*range(1, 501)]
 
 
+@pytest.mark.long
 def test_lower_ceiling_passes_the_slow_scripts_of_many_clients(cluster):
     server, other = cluster.leader, cluster.leader.connect()
     ask(cluster, other, "CONFIG", "SET", "max-work-ms", 30)

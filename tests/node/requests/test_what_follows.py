@@ -77,6 +77,7 @@ def test_a_client_may_want_no_replies(cluster, client):
     assert ask(cluster, client, "CLIENT REPLY ON", "GET k") == b"+OK\r\n$3\r\nabc\r\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("skipped", ["PING", "SET k w", "GET k", "NOSUCH", "CLIENT REPLY SKIP"])
 def test_client_reply_skip(cluster, client, skipped):
     replies = ask(cluster, client, "SET k v", "CLIENT REPLY SKIP", skipped, "SET l v", "STRLEN k")
@@ -87,6 +88,7 @@ def test_client_reply_skip(cluster, client, skipped):
 # ---------------------------------------------------------------------- RESET
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "state", ["MULTI", "SELECT 16", "CLIENT REPLY OFF", "CLIENT SETNAME me", "HELLO 3"]
 )

@@ -65,6 +65,7 @@ def test_prefixes_that_many_track():
     assert_spread(turns, b"".join(message([key]) for key in keys))
 
 
+@pytest.mark.long
 def test_changes_during_a_broadcast_share_the_next_one():
     node, keys = Node(3 * PUSHES_AT_A_TIME, [b""]), names(3)
     for key in keys:

@@ -55,6 +55,7 @@ def test_flush_and_swap_invalidate_everything(cluster, writer, command):
     assert [client.send() for client in clients] == [invalidations(None)] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize(
     "requests",
@@ -84,6 +85,7 @@ def test_invalidation_follows_the_reply_with_the_old_value(cluster):
     assert replies == [b"OK", b"1", b"OK", *invalidations(b"k")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("request_", ["PING", "EXISTS other"])
 @pytest.mark.parametrize(
     ("options", "write", "key"),

@@ -194,6 +194,7 @@ ENDED, UNFIT = make("Ended", ROOT, AUTHORITY, days=(-9, -1)), make("Unfit", ROOT
 AS_NAME = x509.SubjectAlternativeName([x509.DNSName(HOST)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("contents", "message"),
     [

@@ -103,6 +103,7 @@ async def test_closing_waits_for_unsent_replies(new_server, last, answer):
         assert server.failure is None
 
 
+@pytest.mark.long
 async def test_a_half_closed_client_gets_its_error(new_server):
     # The end of the client's input comes when the connection is closing, with replies unsent.
     async with new_server() as server, raw_client(server) as client:
@@ -136,6 +137,7 @@ async def test_closed_connections_free_their_memory(new_server, traced):
         assert server.failure is None
 
 
+@pytest.mark.long
 async def test_a_closed_connection_makes_room(new_server):
     limits = NodeLimits(node_output_bytes=MIB, stalled_client_us=100_000_000)
 

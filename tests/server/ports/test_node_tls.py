@@ -28,6 +28,7 @@ def lock_key(_authority, own):
     own.key.write_bytes(key.private_bytes(*form, serialization.BestAvailableEncryption(b"x")))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("spoil", "message"),
     [
@@ -88,6 +89,7 @@ def sessions(caller, called):
     return client, server
 
 
+@pytest.mark.long
 def test_a_change_of_the_authority(tmp_path):
     old, new = (
         CertificateAuthority.create(tmp_path / "old"),

@@ -194,6 +194,7 @@ async def test_messages_arrive_in_order(members):
         assert one.identified == one.store.identity.peer_data_ids == {TWO: "data of 2"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("features", [FEATURES, ()], ids=["in pieces", "as one frame"])
 async def test_large_messages_arrive(members, features):
     one, two = Peer(ONE, members[:2]), Peer(TWO, members[:2])
@@ -387,6 +388,7 @@ async def test_only_the_sending_link_is_reported(members):
         assert one.failures == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("host", ["no..host", 64 * "x", "no\0host"])
 async def test_an_impossible_host_is_tried_again(members, host):
     # Such a name is not even looked up. The operator may have mistyped it, or a caller made it up.

@@ -112,6 +112,7 @@ async def test_a_node_without_tls(members, authority, caplog):
         assert len(caplog.messages) == 4
 
 
+@pytest.mark.long
 async def test_tls_without_a_certificate(members, authority):
     one, two = peer(ONE, members, authority), peer(TWO, members, authority)
     anonymous = client_context(authority.ca)
@@ -122,6 +123,7 @@ async def test_tls_without_a_certificate(members, authority):
         assert two.failures[ONE].endswith("(certificate required)")
 
 
+@pytest.mark.long
 async def test_the_address_in_a_hello_proves_nothing(members, authority):
     authority.issue("node-2", hosts=[LOOPBACK])
     one, two = peer(ONE, members[:1], authority), peer(TWO, members, authority)

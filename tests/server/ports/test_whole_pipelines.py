@@ -105,6 +105,7 @@ async def test_a_stalled_client_costs_no_other_its_pipeline(new_server):
         assert server.spools.memory_bytes == 0
 
 
+@pytest.mark.long
 async def test_a_client_that_reads_needs_no_spool(new_server):
     limits = NodeLimits(node_output_bytes=2 * MIB, node_spool_bytes=0)
     async with new_server(limits=limits) as server, raw_client(server) as client:

@@ -310,6 +310,7 @@ def test_power_loss_at_any_operation(seed):
             break
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(100))
 def test_repeated_crashes(seed):
     """Also while a start repairs what an earlier crash left."""
