@@ -126,7 +126,7 @@ class QuickBuild(build_ext):
         self.parallel = min(os.cpu_count() or 1, MAX_COMPILERS)
         self._command = self.compiler.compiler_so
         self._tools = (
-            subprocess.check_output([*self._command, "--version"]),  # noqa: S603 - the compiler
+            subprocess.run([*self._command, "--version"], capture_output=True, check=False).stdout,  # noqa: S603
             self._command,
             sys.version,
             metadata.version("mypy"),
