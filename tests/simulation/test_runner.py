@@ -224,7 +224,11 @@ def run_with_everything(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [3438, 3388], ids=["a member", "a reader of a feed"])
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(3438, marks=[pytest.mark.soak, pytest.mark.processor(900)]), 3388],
+    ids=["a member", "a reader of a feed"],
+)
 def test_catching_up_one_entry_at_a_time_is_no_failure(seed):
     run_with_everything(seed)
 
