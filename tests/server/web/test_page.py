@@ -247,7 +247,8 @@ def test_findings_are_shown_as_text(browser, tmp_path):
     with running_cluster(tmp_path, nodes=1) as cluster, cluster.connect(1) as client:
         client.call("ACL", "SETUSER", "<b>shop</b>", "on", ">secret", "~*", "+@all")
         client.call("AUTH", "<b>shop</b>", "secret")
-        client.call("EVAL", "return string.rep(('x'):rep(256), 2^30)", 0)
+        client.call("CONFIG", "SET", "max-work-ms", 2_000)  # too little for `script-overrun`
+        client.call("EVAL", "return string.rep('x', 2^30)", 0)
         browser.driver.get(f"http://{port_of(cluster).address}/")
         browser.find(".verdict.warn .finding .badge", "warning: limit-reached")
         browser.find(".finding p", "last EVAL of user <b>shop</b> at")
