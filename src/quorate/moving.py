@@ -76,7 +76,7 @@ class Mover:
         return number + 0
 
     def stays(self, small: object) -> bool:
-        """Whether a small object lies among so many others that it needs no copy."""
+        """Whether a small object lies in a nearly full region, and so needs no copy."""
         return (
             self._is_second_round
             and self._region_bytes[id(small) >> _REGION_SHIFT & _REGION_MASK] >= _FULL_REGION_BYTES
