@@ -253,3 +253,9 @@ def test_noticed_damage_costs_the_disk():
     assert damage_log(server)
     assert server.disk.data_id != before
     assert not server.is_up
+
+
+@pytest.mark.long
+def test_append_that_got_oom_is_no_gap_in_a_pipeline_whose_replies_were_lost():
+    """A worker frees memory between two appends of a pipeline, so only the second takes effect."""
+    World(RunOptions(seed=590232, seconds=12, coordination=True, redis_clients=True, tempo=3)).run()

@@ -15,6 +15,7 @@ import msgspec
 from quorate.codec import crc32c
 from quorate.node.node import Node
 from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
 from quorate.testing.simulator.checks.configurations import CommittedConfigurations
@@ -73,10 +74,12 @@ class Invariants:
 
     Attributes:
         configurations: the committed configurations.
+        log: the committed entries, from the first.
     """
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:
         self.configurations = CommittedConfigurations(Configuration(servers[0].founders))
+        self.log: list[Entry] = []
         self._servers = servers
         self._founders = {server.id: server.disk.data_id for server in servers}
         self._leader_of_term: dict[int, tuple[NodeId, str]] = {}
@@ -234,6 +237,7 @@ class Invariants:
                 self._check_durable(node, index, entry.term, raft.configuration)
                 if entry.configuration is not None:
                     self.configurations.add(index, entry.configuration)
+                self.log.append(entry)
                 self._committed.append(
                     _Committed(entry.term, entry.time_ms, checksum, raft.current_term)
                 )

@@ -44,7 +44,10 @@ from quorate.testing.simulator.workloads.expiring_client import CROWD, ExpiringC
 from quorate.testing.simulator.workloads.lua_clients import MEMORY_IN_KEYS, LuaClients
 from quorate.testing.simulator.workloads.queues.calls import QueueRun
 from quorate.testing.simulator.workloads.queues.mix import QueueMix
-from quorate.testing.simulator.workloads.redis_client import SimulatedRedisClient
+from quorate.testing.simulator.workloads.redis_client import (
+    SimulatedRedisClient,
+    refused_for_memory,
+)
 from quorate.testing.simulator.workloads.scripted_client import Script, ScriptedClient
 from quorate.testing.simulator.workloads.transaction_client import (
     TRANSACTED_KEYS,
@@ -333,8 +336,9 @@ class ClientMix:
         except NotSerializableError as error:
             raise HistoryError(str(error), *error.transactions) from error
         self.history.check({key: _value(node, key) for key in self.history.keys})
+        log, settings = self._cluster.invariants.log, self._cluster.settings.node
         for client in self._redis:
-            client.check(partial(_value, node))
+            client.check(partial(_value, node), partial(refused_for_memory, log, settings))
 
     @property
     def _transactions(self) -> list[Executed]:

@@ -18,6 +18,17 @@ from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import StepResult, Steps, Words
+from quorate.codec.batch import Submission, SubmissionOutcomes, decode_batch
+from quorate.kv.errors import out_of_memory
+from quorate.kv.formats.reply_encoding import encode_reply
+from quorate.kv.formats.short_writes import Append
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.writes import decode_write
+from quorate.node.settings import NodeSettings
+from quorate.protocol.replies import ErrorReply
+from quorate.raft.entry import Entry
+from quorate.replica.replicated_state import ReplicatedState
+from quorate.replica.sessions import SessionTable
 from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
 from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
@@ -31,6 +42,7 @@ _CANCELLATIONS = (0.0, 0.1)
 """The share of calls that the program cancels if they take long, as asyncio does."""
 _CANCELLED_WITHIN_US = 500_000
 _LENGTHS = (1, 1, 2, 5, 12)
+_NO_ROOM = encode_reply(ErrorReply("OOM", out_of_memory().text))
 
 
 class _Batch(msgspec.Struct, frozen=True):
@@ -116,12 +128,23 @@ class SimulatedRedisClient:
     def break_connection(self) -> None:
         self._link.break_connection()
 
-    def check(self, value_of: Callable[[bytes], bytes]) -> None:
-        """Checks the calls against the final values, or raises `HistoryError`."""
+    def check(
+        self, value_of: Callable[[bytes], bytes], find_refused: Callable[[], set[bytes]]
+    ) -> None:
+        """Checks the calls against the final values, or raises `HistoryError`.
+
+        `find_refused` gives the result of `refused_for_memory`. That is slow, so it is called only
+        to explain a gap in a pipeline whose replies were lost.
+        """
         keys = {append.key for call in self._calls for append in call.appends}
         values = {key: value_of(key) for key in sorted(keys)}
         for call in self._calls:
-            _check_call(call, values)
+            try:
+                _check_call(call, values, set())
+            except HistoryError:
+                if call.is_transaction:
+                    raise
+                _check_call(call, values, find_refused())
 
     # ------------------------------------------------------------------ the program
 
@@ -236,8 +259,27 @@ class SimulatedRedisClient:
         self._pause()
 
 
-def _check_call(call: _Batch, values: dict[bytes, bytes]) -> None:
-    appends = [each for each in call.appends if each.outcome != "not executed"]
+def refused_for_memory(log: list[Entry], settings: NodeSettings) -> set[bytes]:
+    """Replays a log, and returns the elements of the appends that were executed and got `OOM`."""
+    sessions = SessionTable(settings.sessions)
+    state = ReplicatedState(KeyValueMachine(), sessions, latest_level=settings.levels.highest)
+    refused = set()
+    for entry in log:
+        results = state.apply(entry)
+        for batch, result in zip(decode_batch(entry.data) if results else (), results, strict=True):
+            if isinstance(batch, Submission) and isinstance(result, SubmissionOutcomes):
+                for command, outcome in zip(batch.commands, result.outcomes, strict=False):
+                    if outcome == _NO_ROOM and isinstance(write := decode_write(command), Append):
+                        refused.add(write.arg)
+    return refused
+
+
+def _check_call(call: _Batch, values: dict[bytes, bytes], refused: set[bytes]) -> None:
+    appends = [
+        each
+        for each in call.appends
+        if each.outcome != "not executed" and each.element not in refused
+    ]
     places = [(b";" + values[each.key]).find(b";" + each.element) for each in appends]
     for (first, first_place), (second, second_place) in pairwise(zip(appends, places, strict=True)):
         if first_place < 0 <= second_place or (
