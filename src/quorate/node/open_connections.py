@@ -140,8 +140,8 @@ class OpenConnections:
         connection = self._connections.get(connection_id)
         if connection is None or connection.closing or connection.final_reply is not None:
             return self.is_congested(connection_id)
-        if connection.has_begun_write and connection.is_idle and not connection.is_incomplete:
-            connection.has_begun_write = False
+        if connection.has_begun_write and connection.is_idle:
+            connection.has_begun_write = connection.is_incomplete or connection.has_filled
         try:
             requests = connection.parser.receive(data)
         except ProtocolError as error:
@@ -158,7 +158,9 @@ class OpenConnections:
             self._authorizer.count_refusal(connection, now)  # such as an endless run of empty lines
         if connection.unread or connection.has_output or connection.closing:
             connection.activate()
-        return connection.is_congested
+        is_congested = connection.is_congested
+        connection.has_filled = is_congested and connection.wait is None
+        return is_congested
 
     def missing_bytes(self, connection_id: int) -> int:
         """Returns how many bytes a client has yet to send of a long argument."""

@@ -1,6 +1,7 @@
 """During a long entry, the other clients wait or are told the truth."""
 
 import pytest
+from tests.node.cluster import encode
 from tests.node.slow_entries import LONG, SCRIPT, SlowCluster, outcomes
 
 from quorate.kv.data.script_store import sha_of
@@ -216,3 +217,37 @@ def test_writes_without_replies_wait_however_many_they_are(cluster, server):
     cluster.client(server, ("CLIENT", "REPLY", "OFF"), *[INCR] * count)
     cluster.wait(7)
     assert cluster.ask(server, "GET", "n") == b"%d" % count
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("case", ["read behind", "read ahead", "closed"])
+def test_writes_without_replies_do_not_time_out_with_another_request(cluster, server, case):
+    """They were refused together with a read, and only the read had an error."""
+    muted, read = [("CLIENT", "REPLY", "SKIP"), INCR], ("GET", "long")
+    if case == "closed":
+        cluster.stall(6)
+        client = cluster.client(server, *muted, read)
+        client.finish()
+    else:
+        cluster.slow_down(6)
+        client = cluster.client(server, ("CLIENT", "REPLY", "SKIP"), LONG)
+        cluster.wait(0.4)
+        commands = [*muted, read] if case == "read behind" else [read, *muted]
+        client.send_raw(b"".join(encode(*words) for words in commands))
+    cluster.wait(7)
+    assert cluster.ask(server, "GET", "n") == b"1"
+    assert outcomes(client) == [b"1"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_split", [True, False])
+def test_rest_of_a_pipeline_is_answered_before_all_of_it_is_resent(cluster, server, is_split):
+    """The node read it after answering the first part, and held it like a new pipeline."""
+    count = cluster.node_settings.limits.connection_pending if is_split else 2
+    client = cluster.client(server, *[INCR] * count)
+    cluster.wait(0.3)
+    assert outcomes(client)[-1] == count
+    cluster.stall(6)
+    client.send_raw(encode(*INCR))
+    cluster.wait(4.8)
+    assert outcomes(client) == (["NOTEXECUTED"] if is_split else [])

@@ -40,6 +40,8 @@ class ConnectionInput:
             the client may send more.
         has_input_ended: whether the client has closed its side, or the node reads no more.
         has_begun_write: whether a plain write has begun since the client last had all its replies.
+        has_filled: whether its last input filled the connection, so that the rest of a pipeline may
+            still be in the socket.
         is_incomplete: whether only the beginning of a request has arrived.
         wait: why `unread` is not being handled; None if the connection does not wait.
         received: how many requests have arrived.
@@ -57,6 +59,7 @@ class ConnectionInput:
         "descriptor",
         "final_reply",
         "has_begun_write",
+        "has_filled",
         "has_input_ended",
         "id",
         "is_incomplete",
@@ -83,6 +86,7 @@ class ConnectionInput:
         self.final_reply: bytes | None = None
         self.has_input_ended = False
         self.has_begun_write = False
+        self.has_filled = False
         self.is_incomplete = False
         self.wait: Wait | None = None
         self.received = 0

@@ -86,5 +86,10 @@ def may_write_twice(connection: Connection) -> bool:
     return connection.is_congested and any(slot.kind is Write for _, slot in connection.backlog)
 
 
+def has_muted_write(connection: Connection) -> bool:
+    """Whether the backlog has a write whose client would not see it being refused."""
+    return any(slot.is_muted and slot.kind is Write for _, slot in connection.backlog)
+
+
 def _may_be_slow(slot: ReplySlot) -> bool:
     return bool(slot.connection.backlog[0][0].cost_keys)

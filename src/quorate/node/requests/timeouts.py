@@ -14,7 +14,7 @@ from quorate.kv.query import Query
 from quorate.node.calls.requests import ReadBeforeWrite, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.held_writes import may_write_twice
+from quorate.node.requests.held_writes import has_muted_write, may_write_twice
 from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite
 from quorate.node.requests.session_requests import PendingOperation
@@ -147,7 +147,11 @@ class Timeouts:
         pending, connection = self._pending, slot.connection
         held = pending.held_writes
         if connection.id != NO_CLIENT and pending.waits_for_long_command(now):
-            return slot.is_muted or not (held.is_unwanted(slot) or may_write_twice(connection))
+            return (
+                slot.is_muted
+                or not (held.is_unwanted(slot) or may_write_twice(connection))
+                or has_muted_write(connection)  # a timeout would refuse the backlog too
+            )
         if request is None:  # otherwise it shares the fate of the request that it waits for
             return pending.is_busy or slot not in held.slots
         return self._makes_progress(slot, request, now)
