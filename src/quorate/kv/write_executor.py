@@ -18,6 +18,7 @@ from quorate.kv.data.keyspace import (
     DATABASES,
     Keyspace,
 )
+from quorate.kv.data.taken_jobs import MAX_SEARCHED
 from quorate.kv.errors import RefusedError, out_of_memory
 from quorate.kv.eviction.evictor import Evictor
 from quorate.kv.formats import short_writes
@@ -46,7 +47,7 @@ from quorate.kv.formats.subscriptions import (
 from quorate.kv.old_levels import caps
 from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.table.access import categories_of
-from quorate.kv.table.admission import POPS, Admission, has_found
+from quorate.kv.table.admission import FROM_LISTS, POPS, REMOVALS_BY_VALUE, Admission, has_found
 from quorate.kv.table.context import Context
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
@@ -187,7 +188,11 @@ class WriteExecutor:
             context.max_reply_bytes = keyspace.max_reply_bytes
         else:
             context.max_reply_bytes = caps.max_reply_bytes(command)
+        old_size = keyspace.written_size
         reply = command.execute_in_entry(context, arguments)
+        if self._may_have_taken_jobs(old_size):
+            jobs = arguments[2:MAX_SEARCHED] if command.name in REMOVALS_BY_VALUE else reply
+            self._remember_jobs(jobs, needs_id=command.name in FROM_LISTS)
         while len(arguments) > _ARGUMENTS_FREED_AT_ONCE:
             del arguments[-_ARGUMENTS_FREED_AT_ONCE:]
             pause_point()
@@ -196,6 +201,17 @@ class WriteExecutor:
             limit = keyspace.max_memory
             keyspace.reserve.note_pop(len(encoded), max_memory=limit, now_ms=context.time_ms)
         return encoded
+
+    def _may_have_taken_jobs(self, old_size: int) -> bool:
+        """Whether a write has freed memory. Below half of the limit, no time is spent on jobs."""
+        keyspace = self._keyspace
+        is_near_limit = 0 < keyspace.max_memory < 2 * old_size
+        return is_near_limit and keyspace.has_reserve and keyspace.written_size < old_size
+
+    def _remember_jobs(self, jobs: object, *, needs_id: bool) -> None:
+        took_job = self._keyspace.reserve.taken.add(jobs, needs_id=needs_id)
+        if self._context.admission is not None:
+            self._context.admission.took_job = took_job
 
     def _needs_no_checks(self, write: ShortWrite, size: int) -> bool:
         """Whether a short write can reach no limit and reports no event; if so, counts it."""
@@ -260,7 +276,10 @@ class WriteExecutor:
             return encode_reply(NULL_ARRAY)
         if level < Since.LONG_TRANSACTIONS:
             return encode_reply(self._execute_in_budget(calls))
+        old_size = keyspace.written_size
         reply = self._execute_all(calls, has_scripts=traits.is_scripting)
+        if self._may_have_taken_jobs(old_size):
+            self._remember_jobs(reply, needs_id=False)
         return encode_reply(reply, cuts_arrays=True)
 
     def _execute_in_budget(self, calls: transactions.Calls) -> Reply:

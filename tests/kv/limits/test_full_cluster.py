@@ -267,3 +267,16 @@ def test_script_holds_back_one_event_for_each_key():
     for _ in range(2):
         script(server, *["INCR a", "INCR b"] * 3)
         assert server.machine.take_events() == [KeyChanged(b"a", 0), KeyChanged(b"b", 0)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("run", [transaction, lambda server, call: server.write(*call.split())])
+def test_moves_to_ever_new_keys_end_at_their_share(run):
+    server = Server()
+    server.write("RPUSH", "queue", *range(1000))
+    server.write("RPUSH", "active", 1)
+    server.configure("maxmemory", 1)
+    for number in range(300):
+        run(server, f"RPOPLPUSH queue {number:x<50000}")
+    assert MIB < size(server) < reserve_bytes(1)
+    assert server.write("RPOPLPUSH", "queue", "active") != OOM

@@ -255,12 +255,12 @@ class Keyspace:
         if self._ledger.size + self._journal.kept_bytes > most:
             raise TooManyChangesError(most - self._old_size)
 
-    def repay(self, size: int, key_hashes: list[int]) -> None:
+    def repay(self, size: int, key_hashes: list[int], *, took_job: bool = False) -> None:
         """Returns freed bytes to the reserve; see `Reserve.repay`."""
         if not 0 < self.max_memory < self._ledger.size:
             self.reserve.cancel_debts()
         elif size > 0:
-            self.reserve.repay(size, key_hashes)
+            self.reserve.repay(size, key_hashes, took_job=took_job)
 
     def check_held_messages(self) -> None:
         """Refuses a script or transaction whose messages are larger together than a reply."""

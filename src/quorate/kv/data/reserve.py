@@ -13,8 +13,12 @@ Level 8 fixes the numbers.
 from typing import Final
 from zlib import crc32
 
+from quorate.kv.data.taken_jobs import TakenJobs
+
 UNREFUSED: Final = -1
 """The kind of all writes that cannot be refused, although they may add some bytes: `EXPIRE`."""
+RETURNED: Final = -3
+"""The kind of all writes that bring back a taken job. It may use all that is free."""
 LEAST_SHARE_BYTES: Final = 64 * 1024
 """Any kind may owe this much."""
 MAX_KINDS: Final = 64
@@ -31,13 +35,18 @@ _LEAST_RESERVE_BYTES: Final = 8 * 1024 * 1024
 _RECORD_BYTES: Final = 4 * 1024
 """What a worker may record about a job, beside two copies of it."""
 
-SavedReserve = tuple[int, int, list[tuple[int, int, list[int]]]]
-"""The credit of pops and its deadline; the kind, debt and key hashes of each account."""
+SavedReserve = tuple[int, int, list[tuple[int, int, list[int]]], dict[int, bytes]]
+"""The credit of pops and its deadline; each account's kind, debt and key hashes; the taken jobs."""
 
 
 def reserve_bytes(max_memory: int) -> int:
     """Returns the size of the reserve above a limit."""
     return max(_LEAST_RESERVE_BYTES, max_memory // 4)
+
+
+def record_bytes(length: int) -> int:
+    """Returns how much a worker may write about a job of this length."""
+    return 2 * length + _RECORD_BYTES
 
 
 def kind_of_write(commands: bytes, prefix: bytes) -> int:
@@ -55,13 +64,14 @@ class Reserve:
     """The debts of a full cluster; a part of the replicated state."""
 
     def __init__(self) -> None:
+        self.taken = TakenJobs()
         self._accounts: dict[int, _Account] = {}
         self._pop_credit = 0
         self._pop_deadline_ms = 0
 
     def note_pop(self, length: int, *, max_memory: int, now_ms: int) -> None:
         """Lets records grow for elements of this length, which only a client has by now."""
-        credit = self.pop_credit(now_ms) + 2 * length + _RECORD_BYTES
+        credit = self.pop_credit(now_ms) + record_bytes(length)
         self._pop_credit = min(credit, reserve_bytes(max_memory))
         self._pop_deadline_ms = now_ms + POP_CREDIT_MS
 
@@ -73,16 +83,21 @@ class Reserve:
         """Returns how many bytes the next write of a kind may add."""
         account = self._accounts.get(self._account_of(kind))
         debt = 0 if account is None else account.debt
+        # One long write gets more than half, and never all.
+        fair = (self.free_bytes(max_memory) - debt) * 3 // 4
+        return max(0, LEAST_SHARE_BYTES - debt, min(fair, most_debt - debt))
+
+    def free_bytes(self, max_memory: int) -> int:
+        """Returns what the debts leave of the reserve; it may be negative."""
         free = size = reserve_bytes(max_memory)
         for other, each in self._accounts.items():
             # Deadlines can double the size of short keys, and that must not stop the workers.
             free -= max(0, each.debt - max_memory - size) if other == UNREFUSED else each.debt
-        fair = (free - debt) * 3 // 4  # so one long write gets more than half, and never all
-        return max(0, LEAST_SHARE_BYTES - debt, min(fair, most_debt - debt))
+        return free
 
     def _account_of(self, kind: int) -> int:
         accounts, commands = self._accounts, kind >> _PREFIX_BITS
-        if kind in accounts or kind == UNREFUSED:
+        if kind in accounts or kind in (UNREFUSED, RETURNED):
             return kind
         if sum(each >> _PREFIX_BITS == commands for each in accounts) >= MAX_PREFIXES:
             kind = commands << _PREFIX_BITS
@@ -95,18 +110,19 @@ class Reserve:
         older = [each for each in account.key_hashes if each not in key_hashes]
         account.key_hashes = (older + key_hashes)[-MAX_KEYS:]
 
-    def repay(self, size: int, key_hashes: list[int]) -> None:
+    def repay(self, size: int, key_hashes: list[int], *, took_job: bool) -> None:
         """Lowers debts by the bytes that a write to these keys has freed.
 
         Kinds that have written to these keys come first, so that an acknowledgement repays the
-        record of its job and not a producer. Then small debts come before large ones.
+        record of its job and not a producer. Then small debts come before large ones. But the room
+        of a taken job goes to `RETURNED` before all others, since the job may need it again.
         """
         keys = set(key_hashes)
         order = [
-            (keys.isdisjoint(each.key_hashes), each.debt, kind)
+            (took_job and kind != RETURNED, keys.isdisjoint(each.key_hashes), each.debt, kind)
             for kind, each in self._accounts.items()
         ]
-        for _, debt, kind in sorted(order):
+        for _, _, debt, kind in sorted(order):
             if debt > size:
                 self._accounts[kind].debt -= size
                 return
@@ -119,11 +135,11 @@ class Reserve:
 
     def saved(self) -> SavedReserve | None:
         """Returns the state for a snapshot; None if it is that of a new reserve."""
-        if not self._accounts and not self._pop_credit:
+        if not self._accounts and not self._pop_credit and not self.taken.buckets:
             return None
         accounts = [(kind, each.debt, each.key_hashes) for kind, each in self._accounts.items()]
-        return self._pop_credit, self._pop_deadline_ms, accounts
+        return self._pop_credit, self._pop_deadline_ms, accounts, dict(self.taken.buckets)
 
     def restore(self, saved: SavedReserve) -> None:
-        self._pop_credit, self._pop_deadline_ms, accounts = saved
+        self._pop_credit, self._pop_deadline_ms, accounts, self.taken.buckets = saved
         self._accounts = {kind: _Account(debt, hashes) for kind, debt, hashes in accounts}

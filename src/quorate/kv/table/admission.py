@@ -3,6 +3,7 @@
 | a write that                                           | may add                             |
 |--------------------------------------------------------|-------------------------------------|
 | has no command that adds data                          | whatever it needs                   |
+| *returns* one of the `TakenJobs`, and is no script     | that job, while any room is left    |
 | *takes* from a queue, or is a script with `allow-oom`  | its kind's share of the `Reserve`   |
 | only keeps *records*: fields, members and leases       | that share, as far as pops earn it  |
 | *produces*: any other                                  | nothing                             |
@@ -20,24 +21,32 @@ from zlib import crc32
 
 from quorate.kv.data.database import Database
 from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.reserve import (
     LEAST_SHARE_BYTES,
     MAX_KEYS,
+    RETURNED,
     UNREFUSED,
     kind_of_write,
+    record_bytes,
     reserve_bytes,
 )
+from quorate.kv.data.taken_jobs import MAX_SEARCHED, fingerprint
 from quorate.kv.errors import NoRoomError
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
 _MOVES: Final = frozenset(["blmove", "brpoplpush", "lmove", "rpoplpush", "smove"])
-"""They count as adding nothing, although most have the flag `denyoom`."""
+"""They count as adding nothing unless they create a key, although most have the flag `denyoom`."""
 _BLOCKING_POPS: Final = frozenset(["blmpop", "blpop", "brpop", "bzmpop", "bzpopmax", "bzpopmin"])
 POPS: Final = _MOVES.union(
     _BLOCKING_POPS, ["lmpop", "lpop", "rpop", "spop", "xreadgroup", "zmpop", "zpopmax", "zpopmin"]
 )
 """The commands that hand elements to a client, unless they find none."""
-_TAKING: Final = POPS | frozenset(["lrem", "xack", "zrem"])
+REMOVALS_BY_VALUE: Final = frozenset(["lrem", "zrem"])
+FROM_LISTS: Final = frozenset(["blmpop", "blpop", "brpop", "lmpop", "lpop", "lrem", "rpop"])
+"""A list may have equal elements, so only an id tells a taken one from a producer's next one."""
+_RETURNING: Final = frozenset(["hmset", "hset", "lpush", "rpush", "sadd", "xadd", "zadd"])
+_TAKING: Final = POPS.union(REMOVALS_BY_VALUE, ["xack"])
 _OF_CONSUMERS: Final = frozenset(["xautoclaim", "xclaim", "xgroup", "xreadgroup"])
 """They add data without having the flag `denyoom`."""
 _ON_FIELDS: Final = frozenset(["hincrby", "hincrbyfloat", "hmset", "hset", "hsetnx"])
@@ -63,6 +72,7 @@ class Admission:
 
     Attributes:
         was_full: whether the cluster was full before the write; read-only.
+        took_job: whether the write has added to the `TakenJobs`.
     """
 
     def __init__(self, keyspace: Keyspace, *, is_transaction: bool) -> None:
@@ -70,6 +80,8 @@ class Admission:
         self._keyspace = keyspace
         self._old_size = keyspace.size
         self.was_full = keyspace.is_full
+        self.took_job = False
+        self._returned: dict[bytes, int] = {}  # the room for each job, by its fingerprint
         self._names: set[str] = set()
         self._first_key = b""
         self._key_hashes: list[int] = []
@@ -97,9 +109,13 @@ class Admission:
         self._first_key = self._first_key or key
         if len(self._key_hashes) < MAX_KEYS:
             self._key_hashes.append(crc32(key))
-        if name in _OF_CONSUMERS:
+        if name in _RETURNING and not is_scripted:
+            self._find_returned(arguments)
+        if name in _MOVES:
+            self._adds |= _creates_destination(arguments, database)
+        elif name in _OF_CONSUMERS:
             self._adds = self._takes = True
-        elif may_add_data and name not in _MOVES:
+        elif may_add_data:
             self._adds = True
             if name in _ON_FIELDS:
                 self._creates_hash = self._creates_hash or database.size_of(key) is None
@@ -108,10 +124,25 @@ class Admission:
             elif name not in _ON_MEMBERS and not _is_short_record(name, arguments, database):
                 self._produces = True
         if self._adds and not is_scripted and not self._is_transaction:
-            self._produces |= not self._takes and not _is_single_record(name, arguments, database)
-            if self._produces and self.was_full:
+            self._admit_single(name, arguments, database)
+
+    def _find_returned(self, arguments: list[bytes]) -> None:
+        for value in arguments[2:MAX_SEARCHED]:
+            job = fingerprint(value)
+            if self._keyspace.reserve.taken.has(job):
+                self._returned[job] = record_bytes(len(value))
+
+    def _admit_single(self, name: str, arguments: list[bytes], database: Database) -> None:
+        if name in _MOVES:
+            self._takes = True
+            if self._room < KEY_BYTES + len(arguments[2]):
                 raise NoRoomError
-            self._keyspace.admitted_size = self._old_size + self._room
+            return
+        self._produces |= not self._takes and not _is_single_record(name, arguments, database)
+        returns = bool(self._returned) and sum(map(len, arguments)) <= self._room_for_returned
+        if self._produces and self.was_full and not returns:
+            raise NoRoomError
+        self._keyspace.admitted_size = self._old_size + self._room
 
     def end_call(self, name: str, reply: Reply) -> None:
         """To be called after such a command has succeeded."""
@@ -136,9 +167,12 @@ class Admission:
         keyspace, growth = self._keyspace, self._growth
         keyspace.admitted_size = 0
         if growth <= 0:
-            keyspace.repay(-growth, self._key_hashes)
+            keyspace.repay(-growth, self._key_hashes, took_job=self.took_job)
         elif self.was_full:
-            keyspace.reserve.lend(growth, self._kind, self._key_hashes if self._adds else [])
+            for job in self._returned:
+                keyspace.reserve.taken.remove(job)
+            kind = RETURNED if growth <= self._room_for_returned else self._kind
+            keyspace.reserve.lend(growth, kind, self._key_hashes if self._adds else [])
 
     @property
     def _growth(self) -> int:
@@ -159,15 +193,28 @@ class Admission:
     @property
     def _room(self) -> int:
         """How many bytes the write may add."""
+        return max(self._room_in_margin, self._room_for_returned, self._share)
+
+    @property
+    def _room_for_returned(self) -> int:
+        """A refusal loses these jobs, so they also get what the data has left of the margin."""
+        if not self._returned:
+            return 0
+        keyspace, limit = self._keyspace, self._keyspace.max_memory
+        with_margin = keyspace.greatest_size + reserve_bytes(limit) - self._old_size
+        free = max(keyspace.reserve.free_bytes(limit), with_margin)
+        return min(free, sum(self._returned.values()))
+
+    @property
+    def _share(self) -> int:
         reserve, limit = self._keyspace.reserve, self._keyspace.max_memory
         if self._takes:
             most_debt = reserve_bytes(limit)
         elif self._produces or (self._logs_event and self._creates_hash):
-            return self._room_in_margin
+            return 0
         else:
             most_debt = LEAST_SHARE_BYTES + reserve.pop_credit(self._keyspace.clock.now_ms)
-        share = reserve.room_for(self._kind, most_debt=most_debt, max_memory=limit)
-        return max(share, self._room_in_margin)
+        return reserve.room_for(self._kind, most_debt=most_debt, max_memory=limit)
 
 
 def _key_of(name: str, arguments: list[bytes]) -> bytes:
@@ -175,6 +222,11 @@ def _key_of(name: str, arguments: list[bytes]) -> bytes:
     if len(arguments) < 2:
         return b""
     return arguments[-2] if name == "xreadgroup" else arguments[1]
+
+
+def _creates_destination(arguments: list[bytes], database: Database) -> bool:
+    """Whether the source of a move exists, and its destination does not."""
+    return [database.size_of(key) is None for key in arguments[1:3]] == [False, True]
 
 
 def _has_option(arguments: list[bytes], options: frozenset[bytes]) -> bool:
