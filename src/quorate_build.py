@@ -1,13 +1,12 @@
-"""How pip builds Quorate: as setuptools does, but the core of a wheel is compiled (setup.py).
+"""How pip builds Quorate: as setuptools does, with a compiled core if `QUORATE_COMPILE` is 1.
 
-An editable install compiles nothing, so it does not wait for mypyc to be installed either.
+Compiling (setup.py) takes minutes, and a client or a first look does not need it. Only a build
+that compiles waits for mypyc to be installed.
 """
 
 import os
-import shlex
 import shutil
 import sys
-import sysconfig
 import tomllib
 from pathlib import Path
 
@@ -44,32 +43,14 @@ def build_wheel(
     config_settings: ConfigSettings = None,
     metadata_directory: str | None = None,  # noqa: ARG001 - PEP 517
 ) -> str:
-    """Builds a wheel, and returns its name. A failing compiler matters only if it was asked for."""
+    """Builds a wheel, and returns its name."""
     for earlier in Path("build").glob("lib*"):  # setuptools would pack all that it finds there
         shutil.rmtree(earlier)
-    if _should_compile():
-        is_required = os.environ.get("QUORATE_COMPILE") == "1"
-        os.environ["QUORATE_COMPILE"] = "1"
-        try:
-            return str(build_meta.build_wheel(wheel_directory, config_settings))
-        except SystemExit as failure:
-            if is_required:
-                raise
-            sys.stderr.write(f"{failure}\n")
-            os.environ["QUORATE_COMPILE"] = "0"
-    sys.stderr.write(
-        "Quorate is not compiled, and will be slower: see docs/reference/performance.md\n"
-    )
     return str(build_meta.build_wheel(wheel_directory, config_settings))
 
 
 def _should_compile() -> bool:
-    """Whether `QUORATE_COMPILE` says so, or else whether the machine has the tools."""
     wanted = os.environ.get("QUORATE_COMPILE", "")
     if wanted not in {"", "0", "1"}:
         sys.exit(f"QUORATE_COMPILE is {wanted!r}: set it to 1 to compile, or to 0 not to")
-    if wanted:
-        return wanted == "1"
-    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")[0]
-    has_headers = Path(sysconfig.get_path("include"), "Python.h").exists()
-    return has_headers and shutil.which(compiler) is not None
+    return wanted == "1"

@@ -49,8 +49,6 @@ jobs:
           python-version: "3.13"
       - run: python -m pip install build
       - run: python -m build
-        env:
-          QUORATE_COMPILE: "0"
       - name: Test the wheel
         run: |
           python -m pip install --constraint constraints.txt "$(echo dist/*.whl)[test]"

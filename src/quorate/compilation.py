@@ -41,7 +41,10 @@ def _source_finder(folder: str) -> FileFinder:
 def reason_not_to_load(binary: Path) -> str:
     """Returns why a library that setup.py builds must not run, and what to do; else nothing."""
     if not binary.exists():
-        return "run `make compile` in a checkout, or install Quorate where there is a C compiler"
+        return (
+            "in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
+            "--force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv"
+        )
     if os.environ.get(COMPILE_VARIABLE) == "0":
         return f"{COMPILE_VARIABLE} is 0"
     if _is_outdated(binary.parent):
@@ -68,9 +71,7 @@ def advice_on_speed() -> list[str]:
     """Returns a line for each way in which this installation is slower than it could be."""
     lines = []
     if not IS_COMPILED:
-        lines.append(
-            f"the core is interpreted, which costs a third of its speed or more: {_REASON}"
-        )
+        lines.append(f"the core is interpreted, which is two to four times slower: {_REASON}")
     if not _is_python_optimised():
         lines.append(
             "this Python was built without --enable-optimizations, which costs 5 to 20 % of the "

@@ -98,12 +98,11 @@ def test_code_that_would_change_its_meaning_is_not_compiled(tmp_path, source, er
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "variables", [{"QUORATE_COMPILE": "0"}, {"QUORATE_COMPILE": "", "CC": "no-such-compiler"}]
-)
-def test_a_wheel_needs_no_compiler(variables):
+@pytest.mark.parametrize("wanted", ["", "0", "1"])
+def test_a_wheel_needs_the_compiler_only_if_asked(wanted):
     program = "import quorate_build; print(quorate_build.get_requires_for_build_wheel())"
-    assert output(program, PYTHONPATH=str(ROOT / "src"), **variables) == "[]\n"
+    needed = output(program, cwd=ROOT, PYTHONPATH=str(ROOT / "src"), QUORATE_COMPILE=wanted)
+    assert "mypy==" in needed if wanted == "1" else needed == "[]\n"
 
 
 def test_wheels_are_built_by_the_compiler_that_is_tested():
@@ -121,7 +120,7 @@ def package_files():
 
 
 @pytest.mark.compiled
-def test_the_source_package_gives_a_wheel_although_the_compiler_fails(tmp_path):
+def test_the_source_package_gives_a_wheel_without_a_compiler(tmp_path):
     ignored = shutil.ignore_patterns(".*", "build", "tests", "*.egg-info", "__pycache__")
     checkout = shutil.copytree(ROOT, tmp_path / "checkout", ignore=ignored)
     build = "import runpy, sys; runpy.run_path('src/quorate_build.py')[sys.argv[1]](sys.argv[2])"
