@@ -23,7 +23,7 @@ from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.entries import OK_REPLY, LoggedCommand, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.cluster.comparison.comparer import REPORT_INTERVAL_US
+from quorate.node.cluster.comparison import REPORT_INTERVAL_US
 from quorate.replica.comparison.checksums import Window, checksum_of
 from quorate.replica.comparison.digester import digest_in_steps
 from quorate.replica.replicated_state import ReplicatedState

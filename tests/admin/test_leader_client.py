@@ -10,11 +10,11 @@ from tests.support.event_loops import stepped
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.orders import LeaderOrder, carry_out
+from quorate.admin.requests import AdminRequest, carry_out
 
 EXPLAIN = ("explain",)
 LIST = ("member", "list")
-NEVER_DONE = LeaderOrder(("REMOVE", 2), lambda _status: False)
+NEVER_DONE = AdminRequest(("REMOVE", 2), lambda _status: False)
 
 
 def let_lead(servers, leader):
@@ -65,7 +65,7 @@ async def test_a_hanging_server_is_waited_for_once():
 
 
 @stepped
-async def test_a_hanging_server_leaves_time_for_the_order():
+async def test_a_hanging_server_leaves_time_for_the_request():
     async with client_of_hanging_server(timeout_s=1) as client:
         with pytest.raises(CommandFailure, match="`REMOVE 2` was not confirmed within 1 s") as it:
             await in_quick_time(carry_out(NEVER_DONE, client))
@@ -73,8 +73,8 @@ async def test_a_hanging_server_leaves_time_for_the_order():
 
 
 @stepped
-async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_order():
-    """The command once said "no leader found", although the order might have been executed."""
+async def test_the_outcome_is_unknown_if_the_leader_falls_silent_at_the_request():
+    """The command once said "no leader found", although the request might have been executed."""
     async with fake_servers(1) as (server,):
         let_lead([server], server)
         client = LeaderClient([server.address], timeout_s=2)
@@ -102,11 +102,11 @@ async def test_a_wait_blames_the_leader_only_if_it_had_time_to_answer(timeout_s,
 
 
 @stepped
-@pytest.mark.parametrize("hangs_at_the_order", [False, True])
-async def test_the_timeout_is_kept(hangs_at_the_order):
+@pytest.mark.parametrize("hangs_at_the_request", [False, True])
+async def test_the_timeout_is_kept(hangs_at_the_request):
     began = asyncio.get_running_loop().time()
     async with fake_servers(1) as (server,):
-        if hangs_at_the_order:
+        if hangs_at_the_request:
             let_lead([server], server)
         client = LeaderClient([server.address], timeout_s=0.3)
 

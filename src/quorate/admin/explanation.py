@@ -9,9 +9,8 @@ from types import MappingProxyType
 
 from quorate.admin.survey import best_informed, is_status_of
 from quorate.client.connection.ask import leader_among
-from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.findings.cluster import is_connection_refused, member_subject
-from quorate.node.findings.summary import summarize
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _FAR_BEHIND_ENTRIES = 1000

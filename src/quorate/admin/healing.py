@@ -2,7 +2,7 @@
 
 1. The command removes the member. When that is committed, the other voters have every
    committed entry, so the node's log and vote are no longer needed.
-2. It orders the node to restart. The node stops its server, moves its files into a folder,
+2. It asks the node to restart. The node stops its server, moves its files into a folder,
    and starts in the same process as with `--join` (`server.life.healing`).
 3. The command adds the node as `quorate member rejoin` does.
 
@@ -14,13 +14,7 @@ from collections.abc import Callable
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.new_member import check_new_node
-from quorate.admin.orders import (
-    Watch,
-    addition,
-    carry_out,
-    member_of,
-    removal,
-)
+from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
 from quorate.node.serving.state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
@@ -58,14 +52,14 @@ async def heal_member(
     if _has_old_data(found, member):
         _check_is_needed(found, force=force)
         _check_room(found, cluster)
-        await _check_supports_order(leader, server, found)
+        await _check_supports_request(leader, server, found)
         if member is not None:
             await _wait_for_others(leader, node)
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
             role = " --learner" if is_learner else ""
             report(f"if this is interrupted, repeat it with --servers {again}{role}")
             await carry_out(removal(member), leader)
-        await _order_new_start(leader, server, found)
+        await _request_new_start(leader, server, found)
     new = await check_new_node(server, leader, lambda reason: report(f"waiting: {reason}"))
     await carry_out(addition(new, learner=is_learner), leader, watch)
     await _wait_until_serving(leader, server, node)
@@ -126,8 +120,8 @@ def _check_room(found: NodeStatus, cluster: NodeStatus) -> None:
         )
 
 
-async def _check_supports_order(leader: LeaderClient, server: str, found: NodeStatus) -> None:
-    """Checks that the node supports the order, which a member only declines as premature."""
+async def _check_supports_request(leader: LeaderClient, server: str, found: NodeStatus) -> None:
+    """Checks that the node supports the request, which a member only declines as premature."""
     reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
     if reply is None:
         raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
@@ -165,8 +159,8 @@ def _why_needed(cluster: NodeStatus, node: int) -> str:
 # --------------------------------------------------------------------- the node
 
 
-async def _order_new_start(leader: LeaderClient, server: str, old: NodeStatus) -> None:
-    """Repeats the order until the node answers with other data."""
+async def _request_new_start(leader: LeaderClient, server: str, old: NodeStatus) -> None:
+    """Repeats the request until the node answers with other data."""
     while True:
         status = await leader.status_of(server)
         if status is not None and status.data_id != old.data_id:

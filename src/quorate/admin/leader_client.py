@@ -1,4 +1,4 @@
-"""Finds the leader of a cluster over the network, and sends orders to it."""
+"""Finds the leader of a cluster over the network, and sends requests to it."""
 
 import asyncio
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from typing import NamedTuple
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.one_cluster import common_cluster, only_cluster
-from quorate.admin.orders import LeaderOrder, Receipt, may_take_effect
+from quorate.admin.requests import AdminRequest, Receipt, may_take_effect
 from quorate.admin.survey import ask_each, check_admitted, statuses_in
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.ask import (
@@ -19,7 +19,7 @@ from quorate.client.connection.ask import (
     leader_among,
     read_status,
 )
-from quorate.node.cluster.orders import TEMPORARY_CODES, order_conditions
+from quorate.node.cluster.admin_requests import TEMPORARY_CODES, request_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.wire.cluster_identity import ClusterIdentity
@@ -30,7 +30,7 @@ _PAUSE_S = 0.1
 _SILENCE_S = 2.0
 """A command that takes longer reports what it is waiting for."""
 _STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
-"""The error with which a node of an earlier release refuses to relay a stamped level order."""
+"""The error with which a node of an earlier release refuses to relay a stamped level request."""
 
 
 class _LeaderRoute(NamedTuple):
@@ -47,7 +47,7 @@ class _LeaderRoute(NamedTuple):
 
 
 class LeaderClient:
-    """Sends commands to the current leader; the `OrderChannel` of the command line.
+    """Sends commands to the current leader; the `AdminChannel` of the command line.
 
     Args:
         servers: client addresses of some of the cluster's nodes.
@@ -77,7 +77,7 @@ class LeaderClient:
         """Waits until there is a leader, and returns its status.
 
         Args:
-            timeout_message: the error message for a timeout after an order was given, when its
+            timeout_message: the error message for a timeout after a request was given, when its
                 outcome is unknown. By default the message says that there is no leader.
 
         Raises:
@@ -170,7 +170,7 @@ class LeaderClient:
         return statuses
 
     def _stay_with_cluster(self, given: Sequence[NodeStatus | None]) -> None:
-        """Learns the cluster from the given nodes, so that no order goes to another cluster."""
+        """Learns the cluster from the given nodes, so that no request goes to another cluster."""
         known, found = self._cluster, common_cluster(given)
         if known is not None and found is not None and not known.matches(found):
             raise CommandFailure(
@@ -216,27 +216,29 @@ class LeaderClient:
         """The timeout for one answer; it leaves time for another attempt."""
         return min(_ANSWER_TIMEOUT_S, self._remaining_s / 2)
 
-    # ------------------------------------------------------------------ as an `OrderChannel`
+    # ------------------------------------------------------------------ as an `AdminChannel`
 
-    async def observe(self, order: LeaderOrder, earlier: set[Receipt]) -> NodeStatus:
+    async def observe(self, request: AdminRequest, earlier: set[Receipt]) -> NodeStatus:
         """Waits until there is a leader, and returns its status."""
-        timeout_message = self._unconfirmed(order) if may_take_effect(earlier) else ""
+        timeout_message = self._unconfirmed(request) if may_take_effect(earlier) else ""
         return await self.status(timeout_message=timeout_message)
 
-    async def pause_order(self, order: LeaderOrder) -> None:
+    async def pause_request(self, request: AdminRequest) -> None:
         """Waits briefly before the next attempt, or raises `CommandFailure` if the time is up."""
-        await self.pause(self._unconfirmed(order), ExitStatus.OUTCOME_UNKNOWN)
+        await self.pause(self._unconfirmed(request), ExitStatus.OUTCOME_UNKNOWN)
 
-    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
-        """Sends an order to the leader, and raises `CommandFailure` if it is refused for good."""
-        return await self._send(order, earlier, order_conditions(seen, order.member))
+    async def send(self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+        """Sends a request to the leader, and raises `CommandFailure` if it is refused for good."""
+        return await self._send(request, earlier, request_conditions(seen, request.member))
 
     async def _send(
-        self, order: LeaderOrder, earlier: set[Receipt], conditions: Sequence[str]
+        self, request: AdminRequest, earlier: set[Receipt], conditions: Sequence[str]
     ) -> Receipt:
         assert self._leader is not None, "its status was asked for before"
         server, member = self._leader
-        encoded = [str(each).encode() for each in (order.command, *order.arguments, *conditions)]
+        encoded = [
+            str(each).encode() for each in (request.command, *request.arguments, *conditions)
+        ]
         command = command_to_member(member, *encoded)
         try:
             reply = await ask(
@@ -256,7 +258,7 @@ class LeaderClient:
             self._may_have_ordered = True
             return Receipt.ACCEPTED
         if conditions and reply.text.startswith(_STAMP_UNKNOWN):
-            return await self._send(order, earlier, ())
+            return await self._send(request, earlier, ())
         if reply.code in TEMPORARY_CODES:
             return Receipt.DECLINED
         if Receipt.UNANSWERED in earlier:
@@ -267,10 +269,10 @@ class LeaderClient:
             )
         raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)
 
-    def _unconfirmed(self, order: LeaderOrder) -> str:
+    def _unconfirmed(self, request: AdminRequest) -> str:
         return (
-            f"the change `{' '.join(map(str, order.arguments))}` was not confirmed within "
-            f"{self._timeout_s:g} s, but may still take effect: check with `{order.check_with}`"
+            f"the change `{' '.join(map(str, request.arguments))}` was not confirmed within "
+            f"{self._timeout_s:g} s, but may still take effect: check with `{request.check_with}`"
         )
 
 

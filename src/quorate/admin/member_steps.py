@@ -1,4 +1,4 @@
-"""Changes of members that take more than one order, or checks before it.
+"""Changes of members that take more than one request, or checks before it.
 
 They print nothing, and raise `CommandFailure`. Each can be repeated after an interruption.
 """
@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.orders import (
+from quorate.admin.requests import (
     Watch,
     addition,
     carry_out,
@@ -68,13 +68,13 @@ async def transfer_leadership(leader: LeaderClient, node: int | None) -> NodeSta
     return await carry_out(transfer_to(node), leader)
 
 
-# --------------------------------------------------------------------- before an order
+# --------------------------------------------------------------------- before a request
 
 
 async def _wait_for_restarts(leader: LeaderClient, is_ready: Callable[[NodeStatus], bool]) -> None:
     """Gives nodes that were just started time to answer the leader.
 
-    If they do not, the leader refuses the order that follows, and says what is wrong.
+    If they do not, the leader refuses the request that follows, and says what is wrong.
     """
     now = asyncio.get_running_loop().time
     deadline = now() + _RESTART_GRACE_S

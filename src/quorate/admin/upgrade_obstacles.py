@@ -9,8 +9,7 @@ from typing import NamedTuple
 
 from quorate.admin.survey import Survey, best_informed, is_status_of
 from quorate.client.connection.ask import leader_among
-from quorate.node.findings.catalogue import findings_of
-from quorate.node.findings.summary import SharedFinding, summarize
+from quorate.node.findings.catalogue import SharedFinding, findings_of, summarize
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _EXPLAIN = "run `quorate explain` to find out why"

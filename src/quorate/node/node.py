@@ -19,7 +19,7 @@ from quorate.kv.data.events.records import KeysRead, ScriptLogged, SettingsChang
 from quorate.kv.query import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.cache_upkeep import CacheUpkeep
-from quorate.node.cluster.comparison.comparer import Comparer
+from quorate.node.cluster.comparison import Comparer
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members

@@ -18,14 +18,10 @@ RECENT_US = 600_000_000
 
 
 class Limit(NamedTuple):
-    """A limit, or several with one remedy.
-
-    Attributes:
-        pattern: a regular expression that finds its errors.
-        advice: what an operator or a programmer can do.
-    """
+    """A limit, or several with one remedy."""
 
     pattern: str
+    """A regular expression that finds its errors."""
     advice: str
 
 
@@ -96,18 +92,14 @@ class _Series(msgspec.Struct):
 
 
 class Refusals:
-    """The refusals of one node.
-
-    Attributes:
-        by_limit: the number of refusals at each limit; read-only. It has every limit from the
-            start, so that the first refusal shows as an increase.
-    """
+    """The refusals of one node."""
 
     def __init__(self) -> None:
         self.reset()
 
     def reset(self) -> None:
         """Resets the counts, and forgets the recent refusals."""
+        # Every limit is there from the start, so that its first refusal shows as an increase.
         self.by_limit = dict.fromkeys(LIMITS, 0)
         self._commands = {limit: _Series() for limit in LIMITS}
         self._connections = _Series()

@@ -3,8 +3,8 @@
 import msgspec
 
 from quorate.node.cluster import peer_admission, peer_rules
+from quorate.node.cluster.admin_requests import RequestStamps
 from quorate.node.cluster.members import Members
-from quorate.node.cluster.orders import OrderStamps
 from quorate.node.cluster.peer_rules import refuse_reason
 from quorate.node.requests.own_session import OwnSession
 from quorate.raft import core
@@ -143,5 +143,5 @@ def truncation_keeps_configuration(patches):
 
 def late_order_executed(patches):
     """As in earlier releases, the leader looks neither at the stamp nor at the data id."""
-    patches.setattr(OrderStamps, "_check", lambda _self, _stamp: None)
+    patches.setattr(RequestStamps, "_check", lambda _self, _stamp: None)
     patches.setattr(Members, "check_data_id", lambda _self, _node, _data_id: None)

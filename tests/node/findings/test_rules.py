@@ -5,11 +5,10 @@ from msgspec.structs import replace
 from tests.node.cluster import SECOND, Cluster
 from tests.node.findings.test_tracker import leader_status, names
 
-from quorate.node.findings.catalogue import FINDINGS, findings_of
+from quorate.node.findings.catalogue import EMBEDDED_ACTIONS, FINDINGS, findings_of
 from quorate.node.findings.cluster import CATCH_UP_S
-from quorate.node.findings.embedded import ACTIONS
 from quorate.node.findings.tracker import FindingTracker
-from quorate.node.monitoring.disk_meter import WINDOW_US, DiskMeter
+from quorate.node.monitoring.meter import WINDOW_US, DiskMeter
 from quorate.protocol.status import ArchiveStatus, DiskStatus
 from quorate.wire.announcement import LEVELS
 
@@ -162,4 +161,4 @@ def test_advice_fits_an_embedded_node():
     actions = {each.name: each.action for each in tracker.update(status, 60 * SECOND)}
     assert "settings.raft.election_timeout_us" in actions["follower-slow"]
     assert actions["follower-silent"].endswith("needs nodes that were started with admin=)")
-    assert set(ACTIONS) <= {finding.name for finding in FINDINGS}
+    assert set(EMBEDDED_ACTIONS) <= {finding.name for finding in FINDINGS}

@@ -8,7 +8,7 @@ from tests.node.cluster import SECOND, Cluster, Packet
 from quorate.admin.compare_result import RoundResult
 from quorate.admin.errors import CommandFailure
 from quorate.kv.formats import short_writes
-from quorate.node.cluster.comparison.report import ComparisonReport, MajorityVerdict, encode_report
+from quorate.node.cluster.comparison import ComparisonReport, MajorityVerdict, encode_report
 from quorate.protocol.comparison_status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
 from quorate.replica.settings import SnapshotSettings

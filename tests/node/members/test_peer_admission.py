@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from quorate.node.cluster.known_peer import COPY_CERTAIN_AFTER_US
 from quorate.node.cluster.peer_admission import (
+    COPY_CERTAIN_AFTER_US,
     MAX_NON_MEMBER_PEERS,
     MAX_PENDING_HANDSHAKES,
     PeerAdmission,

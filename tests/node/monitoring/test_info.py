@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND, START_MS, Cluster, encode
 
 from quorate.node.calls.error_counts import MAX_CODES
 from quorate.node.monitoring.histogram import LONGEST_US, Histogram
-from quorate.node.monitoring.info_sections import human_size
+from quorate.node.monitoring.info import human_size
 
 DEFAULT = (
     "Server Clients Memory Persistence Stats Replication CPU Modules Errorstats Cluster Keyspace"

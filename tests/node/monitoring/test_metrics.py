@@ -10,7 +10,7 @@ from tests.node.cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.histogram import BOUNDS_US, Histogram
-from quorate.node.monitoring.prometheus import family_lines
+from quorate.node.monitoring.metrics import family_lines
 
 DURATION = "quorate_command_duration_seconds"
 

@@ -7,7 +7,7 @@ import pytest
 from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import SECOND, START_MS, encode
 
-from quorate.node.monitoring.latency_events import MAX_LATENCY_SAMPLES, LatencyEvents
+from quorate.node.monitoring.slow_log import MAX_LATENCY_SAMPLES, LatencyEvents
 
 
 @pytest.fixture

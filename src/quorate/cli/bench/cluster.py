@@ -29,7 +29,7 @@ from quorate.cli.common.formatting import format_bytes
 from quorate.cli.shell.text import escape
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import NoAnswerError
-from quorate.node.findings.durations import format_duration
+from quorate.node.findings.definition import format_duration
 from quorate.tools.bench.load import Load
 from quorate.tools.bench.stopwatch import Stopwatch
 

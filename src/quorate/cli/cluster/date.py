@@ -6,7 +6,7 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.orders import LeaderOrder, carry_out
+from quorate.admin.requests import AdminRequest, carry_out
 from quorate.archive.names import format_date
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.default_servers import servers_to_change
@@ -14,7 +14,7 @@ from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
 from quorate.node.findings.date import TOLERANCE_MS, ahead_of_majority_ms, describe_difference
-from quorate.node.findings.durations import format_duration
+from quorate.node.findings.definition import format_duration
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 from quorate.runtime.clock import wall_clock_ms
@@ -86,8 +86,8 @@ async def _run(
         )
     click.echo(f"{option} {effects[option]}")
     arguments = (option.removeprefix("--").upper(), by_ms)
-    order = LeaderOrder(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
-    status = await carry_out(order, leader)
+    request = AdminRequest(arguments, _is_right, command="QUORATE.DATE", check_with="quorate date")
+    status = await carry_out(request, leader)
     click.echo(f"corrected: the cluster's date is {format_date(status.date_ms or 0)}")
 
 

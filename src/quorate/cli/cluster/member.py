@@ -14,7 +14,7 @@ from quorate.admin.healing import heal_member
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.member_steps import rejoin_member, remove_member, transfer_leadership
 from quorate.admin.new_member import check_new_node
-from quorate.admin.orders import (
+from quorate.admin.requests import (
     LEVEL_RAISE,
     Watch,
     addition,
@@ -181,9 +181,9 @@ async def remove(leader: LeaderClient, *, node: int, force: bool) -> str:
 @_leader_command
 async def promote(leader: LeaderClient, *, node: int) -> str:
     """Makes a learner a voter as soon as it has caught up."""
-    order = promotion(await leader.status(), node)
+    request = promotion(await leader.status(), node)
     with _shown_progress(node) as watch:
-        await carry_out(order, leader, watch)
+        await carry_out(request, leader, watch)
     return f"node {node} is a voter"
 
 

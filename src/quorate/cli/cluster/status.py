@@ -25,8 +25,8 @@ from quorate.cli.common.parameters import answer_timeout_option
 from quorate.cli.up.advice import advice_on_dead_nodes
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import leader_among
-from quorate.node.findings.durations import format_duration
-from quorate.node.findings.summary import summarize
+from quorate.node.findings.catalogue import summarize
+from quorate.node.findings.definition import format_duration
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import CertificateStatus, NodeStatus, SnapshotProgress
 from quorate.runtime.net.local_ports import is_listening

@@ -51,27 +51,18 @@ def _limits_in(replies: bytes) -> list[str]:
 
 
 class CommandFailures:
-    """The errors of one command.
-
-    Attributes:
-        rejected: the calls that were not executed.
-        failed: the calls that have failed otherwise.
-        untimed: how many of both are missing from the command's durations.
-    """
+    """The errors of one command."""
 
     def __init__(self) -> None:
         self.rejected = 0
+        """The calls that were not executed."""
         self.failed = 0
         self.untimed = 0
+        """How many rejected or failed calls are missing from the durations."""
 
 
 class ErrorCounts:
-    """Counts the errors that are whole replies, not those inside an array, as from `EXEC`.
-
-    Attributes:
-        by_code: the codes that have occurred; read-only.
-        by_command: by the name of the call; read-only.
-    """
+    """Counts the errors that are whole replies, not those inside an array, as from `EXEC`."""
 
     def __init__(self) -> None:
         self.by_code: dict[str, int] = {}
@@ -106,11 +97,8 @@ class ErrorCounts:
         """Counts the errors among `count` encoded replies.
 
         Args:
-            replies: the encoded replies.
-            count: their number.
             name: the name of their calls; empty if it is not known.
             names: the name of each call, if they differ.
-            is_read: whether the call is a read.
 
         Returns:
             The name of the limit for each error that a limit has caused; None or an empty list if

@@ -59,24 +59,16 @@ ANSWER_TTL_US = 5_000_000
 
 
 class Founding:
-    """Chooses the origin of one node. `PeerAdmission` feeds it, and has the origin stored.
-
-    Args:
-        identity: the identity stored in the node's data directory.
-        replica: this node's replica.
-        level: is given the feature levels that the founders announce.
-
-    Attributes:
-        origin: the origin chosen so far; read-only.
-        waits_alone: makes the only first member of a cluster wait for the time limit. The cluster
-            may exist and have grown, and its other members then connect to this node.
-    """
+    """Chooses the origin of one node. `PeerAdmission` feeds it, and has the origin stored."""
 
     def __init__(
         self, identity: Identity, replica: Replica[Query, Reply], level: ClusterLevel
     ) -> None:
         self.origin = identity.origin
+        """The origin chosen so far; read-only."""
         self.waits_alone = False
+        """Makes the only first member of a cluster wait for the time limit. The cluster may exist
+        and have grown, and its other members then connect to this node."""
         self._identity = identity
         self._replica = replica
         self._raft = replica.raft
@@ -168,12 +160,7 @@ class Founding:
     # ------------------------------------------------------------------ the decision
 
     def review(self, linked: Collection[NodeId], now: int) -> None:
-        """Chooses the origin of an empty node, and decides whether the node may vote.
-
-        Args:
-            linked: the nodes with which there is a link.
-            now: monotonic time in microseconds.
-        """
+        """Chooses the origin of an empty node, and decides whether the node may vote."""
         if self.has_data:
             return
         for node in self._answered_at.keys() & linked:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
-from quorate.node.cluster.orders import not_leader_error
+from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, WallClocks
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import NodeId
@@ -43,17 +43,8 @@ class ClusterLevel:
     """Raises the level of a cluster.
 
     Args:
-        replica: this node's replica.
-        levels: the feature levels that this node knows.
         log: the entries in the log at startup.
         date_ms: this machine's Unix time at `now`.
-        now: monotonic time in microseconds.
-
-    Attributes:
-        levels: the feature levels that this node knows.
-        started_at: the monotonic time at which the node started.
-        dates: the clocks of the members.
-        is_latest: whether the latest of `levels` is in force, so that nothing changes any more.
 
     Raises:
         UnknownLevelError: the log sets another draft of a level that this node knows.
@@ -71,7 +62,9 @@ class ClusterLevel:
         self._replica = replica
         self._raft = replica.raft
         self.levels = levels
+        """The feature levels that this node knows."""
         self.is_latest = False
+        """Whether the latest of `levels` is in force, so that nothing changes any more."""
         self.started_at = now
         self.dates = WallClocks(replica)
         self.dates.read(replica.raft.me, date_ms, now)
@@ -191,14 +184,7 @@ class ClusterLevel:
         return min(self._target_level(levels) for levels in known if levels is not None)
 
     def raise_to_latest(self, now: int, *, leader_address: str | None) -> bool:
-        """Raises the level of the cluster to the latest one that a member offers.
-
-        Args:
-            now: monotonic time in microseconds.
-            leader_address: the leader's client address, if it is known.
-
-        Returns:
-            Whether there was anything to raise.
+        """Raises the level to the latest one that a member offers; False if that is in force.
 
         Raises:
             RefusedError: this node does not lead, a member does not offer that level or has not

@@ -2,7 +2,7 @@
 
 Only the leader executes them. Each becomes one entry of the log, and is answered when the entry is
 appended; the leader's status shows when it is committed. A node id may be reused by a later member,
-so a command can name its member by the data id too; `node.cluster.orders` deals with late commands.
+so a request can name its member by the data id too. `admin_requests` deals with late ones.
 
 The leader also completes the configuration by itself: the members that a cluster is started with
 are known by their addresses only. When a member reports its data directory, the leader adds that to
@@ -25,12 +25,7 @@ from quorate.replica.replica import Replica
 
 
 class Members:
-    """Changes the members of the cluster.
-
-    Args:
-        replica: this node's replica.
-        data_ids: the last known data directory of each node.
-    """
+    """Changes the members. `data_ids` has the last known data directory of each node."""
 
     def __init__(self, replica: Replica[Query, Reply], data_ids: Mapping[NodeId, str]) -> None:
         self._replica = replica
@@ -69,7 +64,7 @@ class Members:
         else:
             self._replica.change_configuration(completed, now)  # if refused, it is tried again
 
-    # ------------------------------------------------------------------ orders, for the leader
+    # ------------------------------------------------------------------ admin requests
     # Each raises `RefusedError` or `ConfigurationError` with a text that says what to do.
 
     def find(self, node: NodeId) -> Member:
@@ -79,7 +74,7 @@ class Members:
         return member
 
     def check_data_id(self, node: NodeId, data_id: bytes) -> None:
-        """Refuses an order that was meant for an earlier member with this id."""
+        """Refuses a request that was meant for an earlier member with this id."""
         member = self._raft.configuration.member(node)
         if member is not None and member.data_id.encode() != data_id:
             raise RefusedError(

@@ -14,15 +14,17 @@ gave. So a node whose address has changed only has to connect to the others.
 Whether a hello is acceptable at all is decided by `peer_rules.refuse_reason`. With TLS,
 `why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
 go to `Founding`, which chooses the origin that this node announces.
+
+What `PeerAdmission` knows of one other node: its links, its addresses and its processes.
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Generic
 
 import msgspec
 
 from quorate.node.cluster.founding import Founding
-from quorate.node.cluster.known_peer import AcceptedLink, KnownPeer, is_reachable
 from quorate.node.cluster.peer_decisions import (
     AbortLink,
     AcceptLink,
@@ -47,6 +49,12 @@ from quorate.raft.ready import Acknowledged
 from quorate.wire.peer_certificate import Certificate, why_unproven
 from quorate.wire.peer_hello import Hello, PeerRefusal
 
+COPY_CERTAIN_AFTER_US = 10_000_000
+"""Two processes with one data directory that overlap for this long are copies, not a restart.
+
+A restart is over sooner: the links of a machine that has failed end within 5 s.
+"""
+
 MAX_PENDING_HANDSHAKES = 16
 """The limit on incoming links that have not sent a hello. Beyond it, the oldest is closed.
 
@@ -61,12 +69,72 @@ reconnects, and soon appears in the list.
 """
 
 
+@dataclass(slots=True)
+class _AcceptedLink:
+    hello: Hello
+    """The other node's hello."""
+    is_dismissed: bool = False
+    """Whether one of the two nodes has notified the other of its removal."""
+
+
+@dataclass(slots=True)
+class _SecondProcess:
+    """A process that connected while another one was connected as the same node."""
+
+    life: str
+    seen_at: int
+    is_copy: bool = False
+
+
+@dataclass(slots=True)
+class _KnownPeer(Generic[LinkT]):
+    """What is known of another node."""
+
+    address: str = ""
+    """Where it listens, by the member list or by its own hello, whichever is newer."""
+    hello: Hello | None = None
+    """Its latest accepted hello."""
+    second: _SecondProcess | None = None
+    """The process that was last seen running alongside the sender of `hello`."""
+    incoming: LinkT | None = None
+    """The current link on which it sends."""
+    outgoing: LinkT | None = None
+    """The current link on which this node sends."""
+    keeps_connecting: bool = False
+    """Whether this node connects to it whenever there is no outgoing link."""
+    attempted_address: str = ""
+    """Where the current attempt to connect goes."""
+    failed_attempts: int = 0
+    """The number of failed attempts since `StartConnecting`."""
+
+    def detect_second_process(
+        self, theirs: Hello, links: Mapping[LinkT, _AcceptedLink], now: int
+    ) -> bool:
+        """Whether a process runs alongside the one that was accepted before it.
+
+        It may run on a copy of the data directory, or be a restart while the loss of the earlier
+        process's links has not been noticed yet. After `COPY_CERTAIN_AFTER_US` it is a copy, and
+        stays one when the earlier process has ended.
+        """
+        previous = self.hello
+        if previous is None or theirs.data_id != previous.data_id or theirs.life == previous.life:
+            return False
+        second = self.second
+        if second is None or second.life != theirs.life:
+            second = _SecondProcess(theirs.life, now)
+        current = (self.incoming, self.outgoing)
+        if any(links[link].hello.life == previous.life for link in current if link is not None):
+            self.second = second
+            second.is_copy = now - second.seen_at > COPY_CERTAIN_AFTER_US
+            return True
+        return second.is_copy
+
+
 class PeerAdmission(Generic[LinkT]):
     """Decides about all links of one process.
 
     Args:
         hello: this node's hello; `to` and `member_since` are filled in for each link.
-        membership: the members, as this node knows them.
         data_ids: the data directories of other nodes, as they were remembered.
         given_addresses: the peer addresses that the operator configured. They are needed if many
             nodes have moved while all were down, because then none can announce its address.
@@ -92,8 +160,8 @@ class PeerAdmission(Generic[LinkT]):
         self._given_addresses = given_addresses or {}
         self._reported_addresses: Mapping[NodeId, str] = {}
         self._reported_index = 0
-        self._peers: dict[NodeId, KnownPeer[LinkT]] = {}
-        self._links: dict[LinkT, AcceptedLink] = {}
+        self._peers: dict[NodeId, _KnownPeer[LinkT]] = {}
+        self._links: dict[LinkT, _AcceptedLink] = {}
         self._pending: dict[LinkT, None] = {}  # incoming, without a hello; the oldest first
         self._decisions: list[Decision[LinkT]] = []
 
@@ -220,8 +288,8 @@ class PeerAdmission(Generic[LinkT]):
     def _is_member(self, node: NodeId) -> bool:
         return self._membership.configuration.member(node) is not None
 
-    def _peer(self, node: NodeId) -> KnownPeer[LinkT]:
-        return self._peers.setdefault(node, KnownPeer())
+    def _peer(self, node: NodeId) -> _KnownPeer[LinkT]:
+        return self._peers.setdefault(node, _KnownPeer())
 
     # ------------------------------------------------------------------ the founding
 
@@ -320,10 +388,7 @@ class PeerAdmission(Generic[LinkT]):
         """Accepts or refuses the node at the other end of a new link.
 
         Args:
-            link: the new link.
             mine: this node's hello on it; `mine.to` is None if the other node opened it.
-            theirs: the other node's hello.
-            now: monotonic time in microseconds.
             acknowledged: what that node has acknowledged to this one, if this one leads.
         """
         self._note_hello(mine, theirs, now)
@@ -337,11 +402,11 @@ class PeerAdmission(Generic[LinkT]):
         if self._is_out_of_date(mine, theirs):
             self._decisions.append(CloseLink(link))
             return
-        self._links[link] = AcceptedLink(theirs)
-        peer = self._peers.pop(theirs.sender, None) or KnownPeer()
+        self._links[link] = _AcceptedLink(theirs)
+        peer = self._peers.pop(theirs.sender, None) or _KnownPeer()
         self._peers[theirs.sender] = peer  # the latest accepted is the last to be forgotten
         peer.hello = theirs
-        if is_reachable(theirs.peer_address):
+        if _is_reachable(theirs.peer_address):
             peer.address = theirs.peer_address
         self._remember(theirs)
         self._forget_non_members()
@@ -354,7 +419,7 @@ class PeerAdmission(Generic[LinkT]):
             peer.attempted_address = ""
             self._decisions += [AcceptLink(link), LinkUp(theirs.sender, theirs)]
 
-    def _replace_links(self, link: LinkT, theirs: Hello, peer: KnownPeer[LinkT]) -> None:
+    def _replace_links(self, link: LinkT, theirs: Hello, peer: _KnownPeer[LinkT]) -> None:
         """Makes an incoming link the current one, and connects to that node if necessary."""
         node = theirs.sender
         if peer.incoming is not None:
@@ -407,23 +472,23 @@ class PeerAdmission(Generic[LinkT]):
         """Chooses the address for the next attempt to connect; empty if none is known."""
         known = self._peers[peer]
         addresses = self._addresses(peer)
-        turn = known.failed_attempts % max(1, len(addresses))
-        known.attempted_address = addresses[turn] if addresses else ""
+        choice = known.failed_attempts % max(1, len(addresses))
+        known.attempted_address = addresses[choice] if addresses else ""
         return known.attempted_address
 
     def attempt_failed(self, peer: NodeId) -> bool:
-        """Handles a failed attempt to connect.
-
-        Returns:
-            Whether it went to the first of the known addresses, where the node should be.
-        """
+        """Counts a failed attempt to connect; returns whether it went to the likeliest address."""
         known = self._peers[peer]
         address, known.attempted_address = known.attempted_address, ""
         known.failed_attempts += 1
         return [address] == self._addresses(peer)[:1]
 
     def _addresses(self, node: NodeId) -> list[str]:
-        return self._peers[node].addresses(self._links, self._given_addresses.get(node, ""))
+        """Returns where a node may listen, the likeliest address first."""
+        peer, given = self._peers[node], self._given_addresses.get(node, "")
+        announced = "" if peer.incoming is None else self._links[peer.incoming].hello.peer_address
+        addresses = (peer.address, announced if _is_reachable(announced) else "", given)
+        return [address for address in dict.fromkeys(addresses) if address]
 
     def _start_connecting(self, node: NodeId) -> None:
         peer = self._peers[node]
@@ -461,7 +526,7 @@ class PeerAdmission(Generic[LinkT]):
             self._given_addresses.get(node, ""),
             self._reported_addresses.get(node, "") if is_report_current else "",
         )
-        hosts = {parse_address(address).host for address in addresses if is_reachable(address)}
+        hosts = {parse_address(address).host for address in addresses if _is_reachable(address)}
         return why_unproven(certificate, self._hello.cluster_id, node, sorted(hosts))
 
     def _refusal(
@@ -517,3 +582,15 @@ class PeerAdmission(Generic[LinkT]):
             for link in (peer.incoming, peer.outgoing):
                 if link is not None:
                     self._decisions += [AbortLink(link, reason), LinkDown(node)]
+
+
+def _is_reachable(text: str) -> bool:
+    """Whether another node can connect to an announced address.
+
+    A wildcard address such as 0.0.0.0 is not reachable: a node that connected to it would reach
+    itself.
+    """
+    try:
+        return not parse_address(text).is_wildcard
+    except ValueError:
+        return False

@@ -27,7 +27,6 @@ def is_outdated(theirs: Hello, previous: Hello | None, acknowledged: Acknowledge
       entry while the node was down.
 
     Args:
-        theirs: the peer's hello.
         previous: the last hello of its node that this process has accepted, if any.
         acknowledged: what the peer's node has acknowledged to this node, if this node leads.
     """
@@ -94,9 +93,6 @@ def refuse_reason(
     directory, then this node's list is out of date, and the peer is accepted.
 
     Args:
-        mine: this node's hello on the connection.
-        theirs: the other side's hello.
-        membership: the members as this node knows them.
         remembered_data_id: the data directory that this node remembers of `theirs.sender`, if the
             cluster was started with that node.
         previous: the last hello of `theirs.sender` that this process has accepted, if any.

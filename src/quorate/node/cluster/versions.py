@@ -27,13 +27,8 @@ REJOIN_WAIT_US = 30_000_000
 class ClusterVersion:
     """Tracks the versions of the members, and declares a version while this node leads.
 
-    Args:
-        replica: this node's replica.
-        own: the version of this node's class.
-        log: the entries in the log at startup.
-
     Raises:
-        IncompatibleClassError: the class does not fit the log.
+        IncompatibleClassError: this node's class does not fit the entries in `log` at startup.
     """
 
     def __init__(

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
-from quorate.node.cluster.orders import not_leader_error
+from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import ClockStatus
@@ -59,9 +59,6 @@ class WallClocks:
     If this node's own clock jumps, it was set, or the machine was suspended and its monotonic
     clock has stood still. In the second case all earlier readings are behind, so the status leaves
     them out until they are repeated.
-
-    Args:
-        replica: this node's replica. It is given the date on which a majority agrees.
     """
 
     def __init__(self, replica: Replica[Query, Reply]) -> None:
@@ -173,12 +170,10 @@ class WallClocks:
         is committed late is still right.
 
         Args:
-            by_ms: the change that the operator has agreed to. An order that comes late or twice
+            by_ms: the change that the operator has agreed to. A request that comes late or twice
                 no longer matches, and changes nothing.
-            now: monotonic time in microseconds.
             shifts_deadlines: whether keys keep their times to live. Otherwise the date can only
                 move forward, with the entry that ends an outage, which every level from 2 on has.
-            leader_address: the leader's client address, if it is known.
 
         Returns:
             Whether the date differed from the clocks.

@@ -1,14 +1,17 @@
-"""The list of all findings."""
+"""The list of all findings, and how those of one node or of several are presented."""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+import msgspec
 
 from quorate.node.findings.archive import ARCHIVE
 from quorate.node.findings.cluster import CLUSTER
 from quorate.node.findings.date import DATE
 from quorate.node.findings.disk import DISK
-from quorate.node.findings.embedded import fitted
 from quorate.node.findings.files import FILES
 from quorate.node.findings.limits import LIMITS
-from quorate.node.findings.replicas import REPLICAS
-from quorate.node.findings.versions import VERSIONS
+from quorate.node.findings.replicas import REPLICAS, VERSIONS
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 FAMILIES = {
@@ -23,6 +26,20 @@ FAMILIES = {
 }
 """The groups of findings, by their headings in the manual."""
 FINDINGS = tuple(finding for family in FAMILIES.values() for finding in family.findings)
+
+EMBEDDED_ACTIONS = {
+    "follower-lagging": "check its disk, processor and network; if it receives one snapshot after "
+    "another, raise settings.snapshots.max_raft_state",
+    "follower-slow": "use a faster connection, keep long work off the node's event loop, or raise "
+    "settings.raft.election_timeout_us on all nodes",
+    "address-unreachable": "give members= an address of its machine, and check /etc/hosts",
+    "data-files-missing": "do not restart it. Move the files back, or check that the other nodes "
+    "are healthy, and then start it on an empty directory; with admin= it rejoins by itself",
+    "connections-refused": "find out which program keeps connections to the admin port open",
+}
+"""By the name of the finding. An embedded node has other options than a server, and no keys."""
+
+_RANKS = {"critical": 0, "warning": 1, "notice": 2}
 
 
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
@@ -42,3 +59,38 @@ def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
         and occurrence.backlog is None
         and (finding.name, occurrence.subject) not in known
     )
+
+
+def fitted(finding: FindingStatus, status: NodeStatus) -> FindingStatus:
+    """Returns the finding with advice that the operator of this node can follow."""
+    if not status.is_embedded:
+        return finding
+    action = EMBEDDED_ACTIONS.get(finding.name, finding.action)
+    if "`quorate " in action and not status.client_address:
+        action += " (`quorate` needs nodes that were started with admin=)"
+    return msgspec.structs.replace(finding, action=action)
+
+
+class SharedFinding(NamedTuple):
+    """A finding, and the nodes that report it with the same text."""
+
+    finding: FindingStatus
+    nodes: tuple[int, ...]
+
+    @property
+    def line(self) -> str:
+        """Such as `warning: nodes 1, 2: CAUSE: ACTION [NAME]`."""
+        finding = self.finding
+        nodes = f"node{'s' if len(self.nodes) > 1 else ''} {', '.join(map(str, self.nodes))}"
+        return f"{finding.severity}: {nodes}: {finding.cause}: {finding.action} [{finding.name}]"
+
+
+def summarize(by_node: Mapping[int, Iterable[FindingStatus]]) -> list[SharedFinding]:
+    """Returns the findings of all nodes, the worst first."""
+    shared: dict[tuple[str, str, str], SharedFinding] = {}
+    for node in sorted(by_node):
+        for finding in by_node[node]:
+            key = (finding.name, finding.cause, finding.action)
+            others = shared[key].nodes if key in shared else ()
+            shared[key] = SharedFinding(finding, others if node in others else (*others, node))
+    return sorted(shared.values(), key=lambda each: _RANKS.get(each.finding.severity, 0))

@@ -1,15 +1,10 @@
-"""Findings about the leader, the members and the feature level."""
+"""Findings about the leader, the members, their addresses and the feature level."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from quorate.node.findings.definition import Backlog, FindingFamily, Occurrence
-from quorate.node.findings.durations import format_duration
-from quorate.node.findings.own_addresses import (
-    address_change,
-    is_hidden_from_peers,
-    unreachable_reason,
-)
+from quorate.node.findings.definition import Backlog, FindingFamily, Occurrence, format_duration
+from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import (
     LINK_NOT_MADE,
     FindingStatus,
@@ -355,10 +350,10 @@ def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
 def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
     if _misses_leader(status) and is_hidden_from_peers(status):
         others = [member.peer_address for member in status.members if member.id != status.id]
-        if advice := unreachable_reason(status, others):
+        if found := unreachable_reason(status, others):
             # With options, a proxy may forward to the node; after a first term, it was reached.
             is_sure = status.term == 0 and not status.has_listen_options
-            yield Occurrence(advice.cause, action=advice.action, delay_s=0 if is_sure else None)
+            yield found._replace(delay_s=0 if is_sure else None)
 
 
 @CLUSTER.finding(
@@ -369,8 +364,66 @@ def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
     is_catching_up = status.leader is not None and not status.configuration_is_committed
-    if not is_catching_up and (advice := address_change(status)):
-        yield Occurrence(advice.cause, action=advice.action)
+    if not is_catching_up and (found := _address_change(status)):
+        yield found
+
+
+def is_hidden_from_peers(status: NodeStatus) -> bool:
+    """Whether a node listens for other nodes only inside its machine."""
+    return bool(status.peer_sockets) and _are_local(status.peer_sockets)
+
+
+def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Occurrence | None:
+    """Returns why no other machine can connect to a node, given the addresses of the others.
+
+    Returns None if they can connect, or if all nodes run on one machine. A usual cause: on Debian,
+    `/etc/hosts` gives a machine's own name the address 127.0.1.1.
+    """
+    ports = (
+        (status.peer_address, status.peer_sockets),
+        (status.client_address, status.client_sockets),
+    )
+    hidden = {address: sockets for address, sockets in ports if sockets and _are_local(sockets)}
+    if not hidden or _are_local([*hidden, *others]):
+        return None
+    listens = " and ".join(socket for sockets in hidden.values() for socket in sockets)
+    return Occurrence(
+        f"no other machine reaches node {status.id} at {' and '.join(hidden)}: it listens only on "
+        f"{listens}, inside its machine",
+        action="give it the address of its machine"
+        if _are_local(list(hidden))
+        else "if its machine's /etc/hosts leads the name there, correct that, or say with "
+        "--listen-peer and --listen-client where the node is to listen",
+    )
+
+
+def _address_change(status: NodeStatus) -> Occurrence | None:
+    """Returns which address of a node the member list lacks; None if it is up to date."""
+    member = next((member for member in status.members if member.id == status.id), None)
+    client, peer = status.client_address, status.peer_address
+    if member is None or not status.peer_sockets:  # without sockets, no address is in use
+        return None
+    is_other_node = member.data_id not in {"", status.data_id}
+    if is_other_node or (member.client_address, member.peer_address) == (client, peer):
+        return None
+    if status.is_embedded and member.peer_address == peer:
+        return None  # the leader follows the port for operators
+    known = f"the members know this node by {member.peer_address} and {member.client_address}, but "
+    everywhere = [one for one in (peer, client) if parse_address(one).is_wildcard]
+    if everywhere:
+        return Occurrence(
+            f"{known}it was given {' and '.join(everywhere)}, which no other machine finds",
+            action="give that to --listen-peer and --listen-client, and its own address to "
+            "--peer and --client",
+        )
+    return Occurrence(
+        f"{known}others find it at {peer} and {client} now",
+        action=f"tell them with `quorate member set-address {status.id} {client} {peer}`",
+    )
+
+
+def _are_local(addresses: Sequence[str]) -> bool:
+    return all(map(is_loopback, addresses))
 
 
 # --------------------------------------------------------------------- the level

@@ -2,8 +2,7 @@
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import FindingFamily, Occurrence
-from quorate.node.findings.durations import format_duration
+from quorate.node.findings.definition import FindingFamily, Occurrence, format_duration
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeStatus
 

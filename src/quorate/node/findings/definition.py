@@ -20,56 +20,47 @@ class Backlog(NamedTuple):
 
 
 class Occurrence(NamedTuple):
-    """One case of a finding.
-
-    Attributes:
-        cause: a clause with the figures of this case, such as "its disk has not synced for 12 s".
-            It follows "node 2: " or "nodes 1, 2, 3: ".
-        subject: distinguishes several cases on one node, such as a member or a file. It stays the
-            same while the case lasts.
-        action: overrides the finding's action, if this case allows a more specific one.
-        delay_s: overrides the finding's delay.
-        backlog: set for a backlog that every busy node has, and that matters only if it persists.
-    """
+    """One case of a finding."""
 
     cause: str
+    """A clause with the figures of this case, such as `its disk has not synced for 12 s`. It
+    follows `node 2: ` or `nodes 1, 2, 3: `."""
     subject: str = ""
+    """Distinguishes several cases on one node, such as a member or a file. It stays the same while
+    the case lasts."""
     action: str = ""
+    """Overrides the finding's action, if this case allows a more specific one."""
     delay_s: int | None = None
+    """Overrides the finding's delay."""
     backlog: Backlog | None = None
+    """Set for a backlog that every busy node has, and that matters only if it persists."""
 
 
 Detector = Callable[[NodeStatus], Iterable[Occurrence]]
 
 
 class Finding(NamedTuple):
-    """Something that can be wrong.
-
-    Attributes:
-        name: identifies it in the status, the log and the metrics. It never changes, and its alert
-            is named after it.
-        severity: how urgent it is.
-        cause: what it means, for the manual, the alert and `/readyz`.
-        action: what to do.
-        detect: returns the cases that a status shows.
-        delay_s: how long a case has to last before it is reported.
-        is_evident: whether a single status proves it, so that the delay only keeps log and
-            metrics quiet during a restart or an election. Commands show it at once.
-        prevents_serving: whether clients should use another node; `/readyz` then fails.
-        prevents_restart: whether the node might not come back if it were stopped.
-        prevents_failover: whether the cluster cannot rely on the node while another is stopped.
-    """
+    """Something that can be wrong."""
 
     name: str
+    """Identifies it in the status, the log and the metrics. It never changes, and its alert is
+    named after it."""
     severity: Severity
     cause: str
+    """What it means, for the manual, the alert and `/readyz`."""
     action: str
     detect: Detector
     delay_s: int
+    """How long a case has to last before it is reported."""
     is_evident: bool
+    """Whether a single status proves it, so that the delay only keeps log and metrics quiet during
+    a restart or an election. Commands show it at once."""
     prevents_serving: bool
+    """Whether clients should use another node; `/readyz` then fails."""
     prevents_restart: bool
+    """Whether the node might not come back if it were stopped."""
     prevents_failover: bool
+    """Whether the cluster cannot rely on the node while another is stopped."""
 
     def delay_of(self, occurrence: Occurrence) -> int:
         """Returns how many seconds a case has to last before it is reported."""
@@ -117,3 +108,15 @@ class FindingFamily:
             return detect
 
         return define
+
+
+def format_duration(milliseconds: int) -> str:
+    """Formats a duration for an operator, such as `90 s` or `3.5 h`."""
+    seconds = milliseconds / 1000
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    if seconds < 120 * 60:
+        return f"{seconds / 60:.0f} min"
+    if seconds < 48 * 3600:
+        return f"{seconds / 3600:.1f} h"
+    return f"{seconds / 86_400:.1f} d"

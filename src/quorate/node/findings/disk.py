@@ -6,8 +6,7 @@ and `server.life.finding_log` logs `disk-hangs` from a thread.
 
 from collections.abc import Iterator
 
-from quorate.node.findings.definition import FindingFamily, Occurrence
-from quorate.node.findings.durations import format_duration
+from quorate.node.findings.definition import FindingFamily, Occurrence, format_duration
 from quorate.protocol.status import NodeStatus
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
 from quorate.wire.resp_limits import MIB

@@ -3,9 +3,8 @@
 from collections import deque
 from typing import NamedTuple
 
-from quorate.node.findings.catalogue import FINDINGS
+from quorate.node.findings.catalogue import FINDINGS, fitted
 from quorate.node.findings.definition import Backlog
-from quorate.node.findings.embedded import fitted
 from quorate.protocol.status import FindingStatus, NodeStatus
 
 MAX_UNREAD_CHANGES = 256

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.kv.data.events.records import Published
 from quorate.kv.data.events.subscriber_counts import PATTERN
 from quorate.node.messages.subscriber import PREFIXES, Subscriber
-from quorate.node.monitoring.subscriptions import SubscriptionFigures
+from quorate.node.monitoring.meter import SubscriptionFigures
 from quorate.wire.resp_reply import RespVersion, encode_push
 
 PUSHES_AT_A_TIME: Final = 2_500

@@ -25,13 +25,7 @@ def _bound_of(bucket: int) -> int:
 
 
 class Histogram:
-    """Durations in microseconds.
-
-    Attributes:
-        count: the number of durations.
-        sum_us: their sum.
-        buckets: how many durations each bucket has; read-only.
-    """
+    """Durations in microseconds."""
 
     def __init__(self) -> None:
         self.count = 0

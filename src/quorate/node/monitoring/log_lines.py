@@ -59,13 +59,11 @@ class RetryNotice:
     A write that redis-py or ioredis sends again has the same bytes as a new one, on a new
     connection. A node that dropped it would sooner or later drop a write that was meant. So the
     node only reports the two events after which clients retry: a lost reply and a restart.
-
-    Attributes:
-        until: before this time, `write_arrived` has to be called for a plain write.
     """
 
     def __init__(self) -> None:
         self.until = 0
+        """Before this time, `write_arrived` has to be called for a plain write."""
         self._is_logged = False
 
     def restarted(self, now: int) -> None:

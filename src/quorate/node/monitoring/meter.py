@@ -1,49 +1,44 @@
-"""What a node measures: how long commands and writes to the log take, errors, and elections.
+"""What a node measures: commands, writes to the log, traffic, subscribers and elections.
 
 Every command passes here, and a command in a pipeline takes a few microseconds in total. So
 connections only collect their answered slots, and the driver passes in the slots of a whole turn
 with one reading of its clock. That reading comes after the turn, so it includes the execution.
 """
 
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
+from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.data.key_counts import KeyCounts
 from quorate.moving import Mover
 from quorate.node.connections.connection import Answers, ReplySlot
-from quorate.node.monitoring.disk_meter import DiskMeter
 from quorate.node.monitoring.histogram import Histogram
-from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.monitors import Monitors
-from quorate.node.monitoring.slow_log import SlowLog
-from quorate.node.monitoring.subscriptions import SubscriptionFigures
-from quorate.node.monitoring.traffic import Traffic
+from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, SlowLog
 from quorate.node.refusals import Refusals
 from quorate.node.traits import Trait
+from quorate.protocol.status import DiskStatus
 from quorate.raft.ready import LogWrite
+
+SLOW_WRITE_US: Final = 100_000
+SLOW_BYTES_PER_US: Final = 32
+"""A write is allowed one more microsecond per this many bytes before it counts as slow."""
+WINDOW_US: Final = 60_000_000
+"""How long a slow write is remembered."""
+
+SAMPLE_PERIOD_US: Final = 100_000
+RATE_WINDOW_US: Final = 1_600_000
+"""A rate is the mean over about this time, as in Redis."""
 
 
 class Meter:
-    """The measurements of one node. Nothing that a node does depends on them.
-
-    Attributes:
-        answers: collects the answered requests of all connections.
-        refusals: counts the commands and connections refused at a limit.
-        slow_log: the commands that `SLOWLOG` shows.
-        events: the events that `LATENCY` shows.
-        monitors: the clients that have sent `MONITOR`.
-        subscriptions: describes the clients that have subscribed.
-        disk: the writes to the log.
-        keys: hits, misses and expired keys, which the state machine counts.
-        is_defragmenting: whether the process is moving its data in memory; its server sets it.
-        client_traffic: the commands and bytes of clients.
-        peer_traffic: the bytes of other nodes; set by a runtime with real connections.
-        durations: how long calls took, by a name such as `get` or `client|id`; read-only.
-        leader_changes: the number of terms in which this node has known a leader.
-    """
+    """The measurements of one node. Nothing that a node does depends on them."""
 
     def __init__(self) -> None:
         self.answers = Answers()
+        """Collects the answered requests of all connections."""
         self.refusals = Refusals()
         self.slow_log = SlowLog()
         self.events = LatencyEvents()
@@ -51,11 +46,16 @@ class Meter:
         self.subscriptions = SubscriptionFigures()
         self.disk = DiskMeter()
         self.leader_changes = 0
+        """The number of terms in which this node has known a leader."""
         self.keys = KeyCounts()
+        """Hits, misses and expired keys, which the state machine counts."""
         self.is_defragmenting = False
+        """Whether the process is moving its data in memory; its server sets it."""
         self.client_traffic = Traffic()
         self.peer_traffic = Traffic()
+        """Set by a runtime with real connections."""
         self.durations: dict[str, Histogram] = {}
+        """How long calls took, by a name such as `get` or `client|id`; read-only."""
         self._led_term = 0
         self._date_offset_us = 0
 
@@ -165,3 +165,137 @@ class Meter:
         if term != self._led_term:
             self._led_term = term
             self.leader_changes += 1
+
+
+class _SlowWrite(NamedTuple):
+    ended_at: int
+    duration_us: int
+    writes_before: int
+
+
+class DiskMeter:
+    """The writes to the log of one node; there is one at a time."""
+
+    def __init__(self) -> None:
+        self.durations = Histogram()
+        self.written_bytes = 0
+        self.measure_snapshot_wait_ms: Callable[[], int] = int
+        """Set by a runtime that writes snapshots in the background."""
+        self._began_at: int | None = None
+        self._size = 0
+        self._slow: deque[_SlowWrite] = deque(maxlen=WINDOW_US // SLOW_WRITE_US)
+
+    @property
+    def write_began_at(self) -> int | None:
+        """When the current write began; None if there is none. Any thread may read it."""
+        return self._began_at
+
+    def begin_write(self, size: int, now: int) -> None:
+        """Records the beginning of a write with this number of bytes in its entries."""
+        self._began_at, self._size = now, size
+        self.written_bytes += size
+
+    def end_write(self, now: int) -> int:
+        """Records that the write is durable, and returns how many microseconds it took."""
+        assert self._began_at is not None
+        duration_us, self._began_at = now - self._began_at, None
+        if duration_us > SLOW_WRITE_US + self._size // SLOW_BYTES_PER_US:
+            self._slow.append(_SlowWrite(now, duration_us, self.durations.count))
+        self.durations.add(duration_us)
+        return duration_us
+
+    def describe(self, free_bytes: int | None, now: int) -> DiskStatus:
+        slow = [write for write in self._slow if now < write.ended_at + WINDOW_US]
+        return DiskStatus(
+            free_bytes=free_bytes,
+            log_wait_ms=0 if self._began_at is None else max(0, now - self._began_at) // 1000,
+            log_wait_bytes=0 if self._began_at is None else self._size,
+            snapshot_wait_ms=self.measure_snapshot_wait_ms(),
+            slow_writes=len(slow),
+            slow_ms=sum(write.duration_us for write in slow) // 1000,
+            recent_writes=self.durations.count - slow[0].writes_before if slow else 0,
+        )
+
+
+class Rates(NamedTuple):
+    """Amounts per second."""
+
+    commands: float
+    input_bytes: float
+    output_bytes: float
+
+
+class Traffic:
+    """The traffic with all clients, or with all other nodes, without the overhead of TLS.
+
+    Rates need no timer. The totals are sampled when traffic arrives, before it is counted, so an
+    idle node does nothing here.
+    """
+
+    def __init__(self) -> None:
+        self.commands = 0
+        """Includes refused ones."""
+        self.input_bytes = 0
+        self.output_bytes = 0
+        self.reads = 0
+        """Chunks received; `writes` counts those sent."""
+        self.writes = 0
+        self._sample_due_at = 0
+        self._samples: deque[tuple[int, int, int, int]] = deque(
+            maxlen=RATE_WINDOW_US // SAMPLE_PERIOD_US + 1
+        )
+
+    def reset(self) -> None:
+        self.commands = self.input_bytes = self.output_bytes = self.reads = self.writes = 0
+        self._sample_due_at = 0
+        self._samples.clear()
+
+    def add_input(self, size: int, commands: int, now: int) -> None:
+        """Counts a received chunk, and the commands that it completes."""
+        if now >= self._sample_due_at:
+            self._sample(now)
+        self.commands += commands
+        self.input_bytes += size
+        self.reads += 1
+
+    def add_output(self, size: int, now: int) -> None:
+        """Counts a chunk that is sent."""
+        if now >= self._sample_due_at:
+            self._sample(now)
+        self.output_bytes += size
+        self.writes += 1
+
+    def _sample(self, now: int) -> None:
+        self._samples.append((now, self.commands, self.input_bytes, self.output_bytes))
+        self._sample_due_at = now + SAMPLE_PERIOD_US
+
+    def rates(self, now: int) -> Rates:
+        """Returns the mean rates since the oldest sample in the window."""
+        for sampled_at, commands, input_bytes, output_bytes in self._samples:
+            if now - sampled_at <= RATE_WINDOW_US:
+                # A younger sample means that there was no traffic before it.
+                seconds = max(now - sampled_at, RATE_WINDOW_US - SAMPLE_PERIOD_US) / 1e6
+                return Rates(
+                    (self.commands - commands) / seconds,
+                    (self.input_bytes - input_bytes) / seconds,
+                    (self.output_bytes - output_bytes) / seconds,
+                )
+        return Rates(0.0, 0.0, 0.0)
+
+
+class SubscriptionFigures:
+    """A node's own subscribers in numbers, which `node.messages` keeps up to date."""
+
+    def __init__(self) -> None:
+        self.clients = 0
+        self.topics = {CHANNEL: 0, PATTERN: 0, SHARD_CHANNEL: 0}
+        """How many topics have a subscriber on this node, by kind."""
+        self.messages = 0
+        """How many messages were queued for subscribers."""
+        self.closed = 0
+        """How many subscribers were closed because they might have missed messages."""
+
+    def clear(self) -> None:
+        """Notes that there are no subscribers any more."""
+        self.clients = 0
+        self.topics = dict.fromkeys(self.topics, 0)

@@ -1,14 +1,45 @@
-"""`QUORATE.METRICS`: each metric, and its field in `INFO` if it has one."""
+"""`QUORATE.METRICS`: each metric, its field in `INFO`, and Prometheus's text format (0.0.4)."""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
 
 from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
+from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.overview import NodeView
-from quorate.node.monitoring.prometheus import Metric, Samples, family_lines
 from quorate.node.monitoring.sources import Sources
 from quorate.protocol.status import MemberStatus, NodeStatus
 
+Value = float | Histogram
+Samples = Value | Mapping[tuple[str | int, ...], Value] | None
+"""One value, or several by the values of their labels; None if there is nothing to report."""
 _ROLES = ("follower", "pre-candidate", "candidate", "leader")
+_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+
+
+class Metric(NamedTuple):
+    signature: str
+    """Its name, and the names of its labels: `name{one,other}`."""
+    meaning: str
+    read: Callable[[Sources], Samples]
+    info: str = ""
+    """The section and field that show its one value in `INFO`, as in `stats.expired_keys`."""
+
+    @property
+    def name(self) -> str:
+        return self.signature.partition("{")[0]
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        return tuple(self.signature.partition("{")[2].rstrip("}").replace(",", " ").split())
+
+    @property
+    def kind(self) -> str:
+        """Its type in Prometheus, which follows from the end of its name."""
+        if self.name.endswith("_total"):
+            return "counter"
+        return "histogram" if self.name.endswith("_duration_seconds") else "gauge"
 
 
 def _followers(status: NodeStatus) -> list[MemberStatus]:
@@ -386,12 +417,12 @@ METRICS = (
     Metric(
         "quorate_data_bytes",
         "Computed memory of all keys and values, which maxmemory limits.",
-        lambda node: node.view.data_bytes,
+        lambda node: node.status.data_bytes,
     ),
     Metric(
         "quorate_maxmemory_bytes",
         "The setting maxmemory; 0 for no limit.",
-        lambda node: node.view.max_memory,
+        lambda node: node.status.max_memory,
     ),
     Metric(
         "quorate_keys{db}",
@@ -472,3 +503,29 @@ def describe_metrics(sources: Sources) -> str:
             each.name, each.kind, each.meaning, each.labels, each.read(sources)
         )
     )
+
+
+def family_lines(
+    name: str, kind: str, meaning: str, labels: tuple[str, ...], samples: Samples
+) -> Iterator[str]:
+    """Yields the lines of one metric."""
+    yield f"# HELP {name} {meaning}"
+    yield f"# TYPE {name} {kind}"
+    if samples is None:
+        return
+    by_labels = samples if isinstance(samples, Mapping) else {(): samples}
+    for values, value in by_labels.items():
+        pairs = ",".join(
+            f'{label}="{str(text).translate(_ESCAPES)}"'
+            for label, text in zip(labels, values, strict=True)
+        )
+        braces = f"{{{pairs}}}" if pairs else ""
+        if isinstance(value, Histogram):
+            bucket = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
+            for bound_us, count in value.cumulative():
+                yield f'{bucket}le="{bound_us / 1e6}"}} {count}'
+            yield f'{bucket}le="+Inf"}} {value.count}'
+            yield f"{name}_sum{braces} {value.sum_us / 1e6}"
+            yield f"{name}_count{braces} {value.count}"
+        else:
+            yield f"{name}{braces} {int(value) if isinstance(value, bool) else value}"

@@ -25,11 +25,7 @@ _ESCAPES: Final = [
 
 
 class Monitors:
-    """The monitors of one node.
-
-    Attributes:
-        count: how many there are; read-only.
-    """
+    """The monitors of one node."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -10,12 +10,12 @@ from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.figures import Figures
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.query import Query
-from quorate.node.cluster.comparison.comparer import Comparer
+from quorate.node.cluster.admin_requests import RequestStamps
+from quorate.node.cluster.comparison import Comparer
 from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.orders import OrderStamps
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.findings.tracker import FindingTracker
-from quorate.node.monitoring.disk_meter import DiskMeter
+from quorate.node.monitoring.meter import DiskMeter
 from quorate.node.refusals import Refusals
 from quorate.node.service import machine_of
 from quorate.node.serving.state import ServingState
@@ -37,64 +37,31 @@ from quorate.replica.replica import Replica
 
 _LARGE_MESSAGE_US = 3_000_000
 """How long a large message counts as moving after one of its parts has arrived."""
-
-
 LOSS_WINDOW_US = 600_000_000
 """How long the loss of a connection is remembered."""
 MAX_LOSSES = 1000
 
 
-class _LinkState:
+class _Link:
+    """The state of an outgoing link, and when it was lost."""
+
     def __init__(self) -> None:
         self.error = LINK_NOT_MADE  # empty while it is up
         self.is_refused = False
         self.lost_at: deque[int] = deque(maxlen=MAX_LOSSES)
 
-
-class LinkStates:
-    """The state of a node's outgoing links, and how often each was lost."""
-
-    def __init__(self) -> None:
-        self._links: dict[int, _LinkState] = {}
-
-    def note_made(self, peer: int) -> None:
-        """Records a new connection."""
-        link = self._links.setdefault(peer, _LinkState())
-        link.error, link.is_refused = "", False
-
-    def note_failure(self, peer: int, error: str, now: int, *, is_refused: bool) -> None:
-        """Records that a connection was lost, or that an attempt to open one has failed."""
-        link = self._links.setdefault(peer, _LinkState())
-        if not link.error and not is_refused:
-            link.lost_at.append(now)
-        link.error, link.is_refused = error, is_refused
-
-    def forget(self, peer: int) -> None:
-        """Drops what is known about a node that is not a member."""
-        self._links.pop(peer, None)
-
     def describe(self, peer: int, now: int) -> LinkStatus:
-        """Describes the connection to a member."""
-        link = self._links.get(peer) or _LinkState()
-        losses = sum(now < lost_at + LOSS_WINDOW_US for lost_at in link.lost_at)
-        return LinkStatus(peer, not link.error, link.is_refused, link.error, losses)
+        losses = sum(now < lost_at + LOSS_WINDOW_US for lost_at in self.lost_at)
+        return LinkStatus(peer, not self.error, self.is_refused, self.error, losses)
 
 
 class NodeView(msgspec.Struct, frozen=True):
-    """A node at one point in time.
-
-    Attributes:
-        status: the node's status.
-        databases: for each database of the node's replica: how many keys there are, how many
-            expire, and their mean time to live in milliseconds.
-        data_bytes: the computed memory of all keys and values.
-        max_memory: the limit on `data_bytes`; 0 for none.
-    """
+    """A node at one point in time."""
 
     status: NodeStatus
     databases: list[tuple[int, int, int]]
-    data_bytes: int
-    max_memory: int
+    """For each database of the node's replica: how many keys there are, how many expire, and their
+    mean time to live in milliseconds."""
 
 
 class ServerFacts(Protocol):
@@ -114,24 +81,7 @@ class ServerFacts(Protocol):
 
 
 class Overview:
-    """Collects what a node can say about itself.
-
-    Args:
-        replica: this node's replica.
-        level: the feature level of the cluster.
-        info: what does not change while the node runs.
-        comparer: compares the replica with the others.
-        version: the version of a program's class; None for any other machine.
-        refusals: the commands and connections that the node has refused.
-        disk: measures the writes to the log.
-        read_origin: returns the cluster's origin once that is final.
-        election_timeout_us: this node's election timeout.
-
-    Attributes:
-        stamps: issues and checks the stamps on an operator's orders.
-        serving: what keeps the node from serving.
-        findings: tracks the node's findings; each status updates it.
-    """
+    """Collects what a node can say about itself."""
 
     def __init__(
         self,
@@ -150,9 +100,11 @@ class Overview:
         self.memory_bytes = info.memory_bytes  # follows the limit of the cgroup
         self.comparer = comparer
         self.read_origin = read_origin
-        self.stamps = OrderStamps(replica.raft, info)
+        """Returns the cluster's origin once that is final."""
+        self.stamps = RequestStamps(replica.raft, info)
         self.serving = ServingState(info.data_id)
         self.findings = FindingTracker()
+        """Each status updates it."""
         self._level = level
         self._version = version
         self._refusals = refusals
@@ -162,7 +114,7 @@ class Overview:
         self._raft = replica.raft
         self._index_at_start = replica.raft.last_index
         self.election_timeout_us = election_timeout_us
-        self._links = LinkStates()
+        self._links: dict[NodeId, _Link] = {}
 
     def include(self, server: ServerFacts) -> None:
         """Adds the facts of the node's server to each status from now on."""
@@ -174,15 +126,18 @@ class Overview:
 
     def link_made(self, peer: NodeId) -> None:
         """Records that the outgoing link to a peer is up."""
-        self._links.note_made(peer)
+        link = self._links.setdefault(peer, _Link())
+        link.error, link.is_refused = "", False
 
     def link_failed(self, peer: NodeId, error: str, *, is_refused: bool) -> None:
         """Records why the outgoing link to a peer is down."""
         if self._raft.configuration.member(peer) is None:
-            self._links.forget(peer)  # the number of other nodes has no bound
+            self._links.pop(peer, None)  # the number of other nodes has no bound
             return
-        now = self.info.read_monotonic_us()
-        self._links.note_failure(peer, error, now, is_refused=is_refused)
+        link = self._links.setdefault(peer, _Link())
+        if not link.error and not is_refused:
+            link.lost_at.append(self.info.read_monotonic_us())
+        link.error, link.is_refused = error, is_refused
 
     # ------------------------------------------------------------------ addresses
 
@@ -236,10 +191,7 @@ class Overview:
         return machine_of(state).figures(is_entry_open=state.is_entry_open)
 
     def view(self, connections: int) -> NodeView:
-        """Describes the node as it is now."""
-        figures = self.figures
-        status = self.status(connections)
-        return NodeView(status, figures.databases, figures.data_bytes, figures.settings.max_memory)
+        return NodeView(self.status(connections), self.figures.databases)
 
     def status(self, connections: int) -> NodeStatus:
         """Describes the node as it is now, with this number of connected clients."""
@@ -287,7 +239,7 @@ class Overview:
             is_transferring=raft.is_transferring,
             order_stamp=self.stamps.issue(),
             links=tuple(
-                self._links.describe(member.id, now)
+                self._links.get(member.id, _Link()).describe(member.id, now)
                 for member in raft.configuration.members
                 if member.id != raft.me
             ),

@@ -1,4 +1,4 @@
-"""`SLOWLOG`: the last commands of this node that took long."""
+"""What took long on this node: the commands for `SLOWLOG`, and the events for `LATENCY`."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -11,6 +11,10 @@ from quorate.node.connections.connection import Connection, KeptArguments
 from quorate.protocol.replies import Reply
 
 MAX_SLOW_LOG_LENGTH: Final = 1024
+
+MAX_LATENCY_SAMPLES: Final = 160
+COMMAND: Final = "command"
+LOG_SYNC: Final = "log-sync"
 
 
 class _SlowCommand:
@@ -52,16 +56,13 @@ class _SlowCommand:
 
 
 class SlowLog:
-    """The entries, newest first.
-
-    Attributes:
-        threshold_us: a command that takes at least this long is added; none if it is negative.
-        max_length: how many entries are kept; change it with `resize`.
-    """
+    """The entries, newest first."""
 
     def __init__(self) -> None:
         self.threshold_us = 10_000
+        """A command that takes at least this long is added; none if it is negative."""
         self.max_length = 128
+        """Change it with `resize`."""
         self._entries: deque[_SlowCommand] = deque(maxlen=self.max_length)
         self._added = 0
 
@@ -99,3 +100,33 @@ class SlowLog:
 
     def clear(self) -> None:
         self._entries.clear()
+
+
+class LatencySeries:
+    """The history of one event."""
+
+    def __init__(self) -> None:
+        self.samples: deque[tuple[int, int]] = deque(maxlen=MAX_LATENCY_SAMPLES)
+        """Pairs of a Unix time in seconds and the longest duration in that second; oldest first."""
+        self.longest_ms = 0
+        """The longest duration ever seen, including dropped samples."""
+
+
+class LatencyEvents:
+    """The histories of all events."""
+
+    def __init__(self) -> None:
+        self.threshold_ms = 0
+        """An event that takes at least this long is kept; none if it is 0."""
+        self.series: dict[str, LatencySeries] = {}
+
+    def note(self, event: str, *, duration_us: int, date_us: int) -> None:
+        if self.threshold_ms == 0 or duration_us < self.threshold_ms * 1000:
+            return
+        if event not in self.series:
+            self.series[event] = LatencySeries()
+        series, date_s, duration_ms = self.series[event], date_us // 1_000_000, duration_us // 1000
+        if series.samples and series.samples[-1][0] == date_s:
+            duration_ms = max(duration_ms, series.samples.pop()[1])
+        series.samples.append((date_s, duration_ms))
+        series.longest_ms = max(series.longest_ms, duration_ms)

@@ -13,30 +13,18 @@ from quorate.replica.snapshot_taker import SnapshotTaker
 
 
 class BlockedCounts(NamedTuple):
-    """The clients of a node that wait for an element.
-
-    Attributes:
-        timed_clients: those with a timeout.
-        keys: the keys that they wait for.
-        required_keys: those keys whose removal ends a wait.
-    """
+    """The clients of a node that wait for an element."""
 
     clients: int
     timed_clients: int
+    """Those with a timeout."""
     keys: int
     required_keys: int
+    """The keys whose removal ends a wait."""
 
 
 class Sources(NamedTuple):
-    """The parts of a node that have something to report; all are read-only.
-
-    Attributes:
-        sessions: how many sessions the cluster has.
-        now: the monotonic time in microseconds.
-        started_at: the monotonic time of the node's start.
-        date_ms: the Unix time that `TIME` answers.
-        master_address: where Sentinel clients are sent; None if nowhere.
-    """
+    """The parts of a node that have something to report; all are read-only."""
 
     view: NodeView
     figures: Figures
@@ -49,10 +37,13 @@ class Sources(NamedTuple):
     blocked: BlockedCounts
     taker: SnapshotTaker
     sessions: int
+    """How many sessions the cluster has."""
     now: int
     started_at: int
     date_ms: int
+    """The Unix time that `TIME` answers."""
     master_address: str | None
+    """Where Sentinel clients are sent; None if nowhere."""
 
     @property
     def status(self) -> NodeStatus:

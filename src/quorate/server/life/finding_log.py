@@ -10,7 +10,7 @@ from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.definition import Occurrence
 from quorate.node.findings.disk import HANG_S
 from quorate.node.findings.tracker import FindingChange
-from quorate.node.monitoring.disk_meter import DiskMeter
+from quorate.node.monitoring.meter import DiskMeter
 from quorate.node.node import Node
 from quorate.server.tasks import running_tasks
 

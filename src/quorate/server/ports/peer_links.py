@@ -29,7 +29,7 @@ from quorate.node.cluster.peer_decisions import (
     StartConnecting,
     StopConnecting,
 )
-from quorate.node.monitoring.traffic import Traffic
+from quorate.node.monitoring.meter import Traffic
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage

@@ -8,7 +8,7 @@ import sys
 from typing import Protocol, cast
 
 from quorate.node.memory_plan import MemoryPlan
-from quorate.node.monitoring.traffic import Traffic
+from quorate.node.monitoring.meter import Traffic
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us

@@ -4,7 +4,7 @@ import logging
 
 from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
-from quorate.node.findings.own_addresses import is_hidden_from_peers, unreachable_reason
+from quorate.node.findings.cluster import is_hidden_from_peers, unreachable_reason
 from quorate.node.memory_plan import MemoryPlan
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.server.config import ServerConfig
@@ -27,7 +27,7 @@ def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
         return  # the finding `address-unreachable` reports it
     others = [*config.join, *(member.peer_address for member in config.members)]
     if advice := unreachable_reason(status, others):
-        log.warning("%s; %s", *advice)
+        log.warning("%s; %s", advice.cause, advice.action)
 
 
 def log_start(config: ServerConfig, info: NodeInfo) -> None:

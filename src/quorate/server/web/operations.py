@@ -8,8 +8,8 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.new_member import why_not_addable
-from quorate.admin.orders import (
-    LeaderOrder,
+from quorate.admin.requests import (
+    AdminRequest,
     Receipt,
     addition,
     carry_out,
@@ -18,7 +18,7 @@ from quorate.admin.orders import (
     transfer_to,
 )
 from quorate.client.connection.ask import NoAnswerError, cluster_of, parse_status, read_status
-from quorate.node.cluster.orders import TEMPORARY_CODES, order_conditions
+from quorate.node.cluster.admin_requests import TEMPORARY_CODES, request_conditions
 from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
@@ -27,7 +27,7 @@ from quorate.server.web.api_call import ApiCall
 from quorate.server.web.messages import HttpError, HttpResponse, text_response
 from quorate.server.web.node_client import Arguments, checked, http_error
 
-ORDER_TIMEOUT_S = 30.0
+REQUEST_TIMEOUT_S = 30.0
 NEW_NODE_TIMEOUT_S = 5.0
 """How long to wait for the status of a node that is to be added."""
 SNAPSHOT_TIMEOUT_S = 600.0
@@ -52,7 +52,7 @@ class _New(msgspec.Struct, forbid_unknown_fields=True):
 async def transfer(call: ApiCall) -> HttpResponse:
     """Makes a voter the leader."""
     node = call.arguments(_Chosen).node
-    await _check_may_order(call, "TRANSFER")
+    await _check_may_request(call, "TRANSFER")
     await _carry_out(call, transfer_to(node))
     return text_response(f"node {node} leads")
 
@@ -61,7 +61,7 @@ async def remove(call: ApiCall) -> HttpResponse:
     """Removes another member."""
     chosen = call.arguments(_Removed)
     node = chosen.node
-    await _check_may_order(call, "REMOVE")
+    await _check_may_request(call, "REMOVE")
     meant = member_of(call.node.status(), node)
     if meant is None:
         raise HttpError(HTTPStatus.CONFLICT, f"there is no member {node}")
@@ -78,7 +78,7 @@ async def remove(call: ApiCall) -> HttpResponse:
 async def add(call: ApiCall) -> HttpResponse:
     """Adds the node at a client address, and does not wait until it has caught up."""
     wanted = call.arguments(_New)
-    await _check_may_order(call, "ADD")
+    await _check_may_request(call, "ADD")
     new = await _new_node(call, wanted.address)
     await _carry_out(call, addition(new, learner=wanted.learner, waits_for_vote=False))
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
@@ -102,10 +102,10 @@ async def snapshot(call: ApiCall) -> HttpResponse:
     raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, text)
 
 
-async def _check_may_order(call: ApiCall, subcommand: str) -> None:
+async def _check_may_request(call: ApiCall, subcommand: str) -> None:
     """Checks the user's permission before the call reveals or changes anything.
 
-    The node checks permissions first, and executes no order for node 0.
+    The node checks permissions first, and executes no request for node 0.
     """
     await call.check_admitted()  # a full node answers ERR too
     (reply,) = await call.client.pipeline(("QUORATE.MEMBER", subcommand, 0))
@@ -113,15 +113,15 @@ async def _check_may_order(call: ApiCall, subcommand: str) -> None:
         checked(reply)
 
 
-async def _carry_out(call: ApiCall, order: LeaderOrder) -> None:
+async def _carry_out(call: ApiCall, request: AdminRequest) -> None:
     try:
-        await carry_out(order, _OwnNodeChannel(call))
+        await carry_out(request, _OwnNodeChannel(call))
     except CommandFailure as error:
         raise HttpError(HTTPStatus.CONFLICT, str(error)) from error
 
 
 class _OwnNodeChannel:
-    """Sends orders to the leader through this node, with the login of the console's user.
+    """Sends requests to the leader through this node, with the login of the console's user.
 
     The effect is awaited in this node's status, because the console shows that status next.
     """
@@ -129,17 +129,17 @@ class _OwnNodeChannel:
     def __init__(self, call: ApiCall) -> None:
         self._call = call
         self._now = asyncio.get_running_loop().time
-        self._deadline = self._now() + ORDER_TIMEOUT_S
+        self._deadline = self._now() + REQUEST_TIMEOUT_S
         self._repeat_at = self._now()
         self._outcome = "there is no leader"
 
-    async def observe(self, _order: LeaderOrder, _earlier: set[Receipt]) -> NodeStatus:
+    async def observe(self, _request: AdminRequest, _earlier: set[Receipt]) -> NodeStatus:
         return self._call.node.status()
 
-    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
+    async def send(self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
         if seen.leader is None or self._now() < self._repeat_at:
             return Receipt.DECLINED
-        reply = await self._ask_leader(order, seen)
+        reply = await self._ask_leader(request, seen)
         if not isinstance(reply, ErrorReply):
             self._repeat_at = self._now() + _REPEAT_AFTER_S  # this node sees the effect late
             self._outcome = "the leader has accepted it"
@@ -150,17 +150,17 @@ class _OwnNodeChannel:
         self._outcome = reply.text
         return Receipt.DECLINED
 
-    async def pause_order(self, _order: LeaderOrder) -> None:
+    async def pause_request(self, _request: AdminRequest) -> None:
         await asyncio.sleep(_POLL_S)
         if self._now() >= self._deadline:
             raise HttpError(
                 HTTPStatus.GATEWAY_TIMEOUT,
-                f"the change was not confirmed within {ORDER_TIMEOUT_S:g} s ({self._outcome}). "
+                f"the change was not confirmed within {REQUEST_TIMEOUT_S:g} s ({self._outcome}). "
                 "It may still take effect: look at the members",
             )
 
-    async def _ask_leader(self, order: LeaderOrder, own: NodeStatus) -> object:
-        """Sends an order with the stamp of the leader that this node knows; returns the reply."""
+    async def _ask_leader(self, request: AdminRequest, own: NodeStatus) -> object:
+        """Sends a request with the stamp of the leader that this node knows; returns the reply."""
         assert own.leader is not None
         client, leader = self._call.client, own
         route: Arguments = ()
@@ -174,8 +174,8 @@ class _OwnNodeChannel:
             if answer is None or not is_ours or answer.role != "leader":
                 return ErrorReply("NOTLEADER", f"node {own.leader} does not lead any more")
             leader = answer
-        conditions = order_conditions(leader, order.member)
-        (reply,) = await client.pipeline((*route, order.command, *order.arguments, *conditions))
+        conditions = request_conditions(leader, request.member)
+        (reply,) = await client.pipeline((*route, request.command, *request.arguments, *conditions))
         return reply
 
 

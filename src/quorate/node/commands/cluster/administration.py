@@ -7,7 +7,7 @@ from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import RelayedCommand
-from quorate.node.cluster.orders import not_leader_error
+from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.server.basics import request_snapshot
 from quorate.node.parsing.definition import Admission, NodeFamily

@@ -1,7 +1,7 @@
 """`INFO`: the state of a node in Redis's format, for tools that monitor Redis."""
 
 from quorate.node.commands.context import NodeContext
-from quorate.node.monitoring.info_sections import SECTIONS, InfoSection
+from quorate.node.monitoring.info import SECTIONS, InfoSection
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply

@@ -6,7 +6,7 @@ from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.node.commands.context import NodeContext
 from quorate.node.monitoring.histogram import Histogram
-from quorate.node.monitoring.latency_events import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
+from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer

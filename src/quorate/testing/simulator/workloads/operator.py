@@ -16,7 +16,7 @@ from functools import partial
 
 import msgspec
 
-from quorate.node.cluster.orders import order_conditions
+from quorate.node.cluster.admin_requests import request_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import NodeId
@@ -170,7 +170,7 @@ class Operator:
     def encode(self, command: _Command, status: NodeStatus, address: str) -> bytes | None:
         """Returns the order for the leader with this status; None if the network holds it back."""
         member = next((m for m in status.members if command[:2] == ("REMOVE", m.id)), None)
-        order = ("QUORATE.MEMBER", *command, *order_conditions(status, member))
+        order = ("QUORATE.MEMBER", *command, *request_conditions(status, member))
         return None if self._late.hold_back(order, status, address) else encode_command(*order)
 
     def replied(self, command: _Command, reply: object) -> None:

@@ -1,10 +1,10 @@
-"""An operator's orders to the leader, and the loop that repeats one until it has taken effect.
+"""Admin requests (an operator's commands to the leader), and the loop that repeats one.
 
-The leader answers an order as soon as the order is in its log, and the order may be lost if that
-leader fails. So an order is repeated until a status shows the result. Each copy has the stamp of
-the status that it was decided on, so one that arrives late does nothing (`node.cluster.orders`).
+The leader answers a request as soon as it is in the log, and the request may be lost if that leader
+fails. So it is repeated until a status shows the result. Each copy has the stamp of the status that
+it was decided on, so one that arrives late does nothing (`node.cluster.admin_requests`).
 
-The command line and the web console differ only in how they reach the leader: their `OrderChannel`.
+The command line and the web console differ only in how they reach the leader: their `AdminChannel`.
 """
 
 import enum
@@ -17,18 +17,18 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.protocol.status import MemberStatus, NodeStatus
 
 Watch = Callable[[NodeStatus], None]
-"""Is called with each status while an order is under way."""
+"""Is called with each status while a request is under way."""
 
 
-class LeaderOrder(msgspec.Struct, frozen=True):
+class AdminRequest(msgspec.Struct, frozen=True):
     """A command for the leader, and how to recognize its effect.
 
     Attributes:
         arguments: the arguments of the command, without the stamp.
         is_done: whether a status shows the effect.
-        member: the member that the order is about. A later member with that id is left alone.
+        member: the member that the request is about. A later member with that id is left alone.
         command: the name of the command.
-        check_with: the command with which the operator can check an unconfirmed order.
+        check_with: the command with which the operator can check an unconfirmed request.
     """
 
     arguments: tuple[str | int, ...]
@@ -39,7 +39,7 @@ class LeaderOrder(msgspec.Struct, frozen=True):
 
 
 class Receipt(enum.Enum):
-    """What became of one copy of an order."""
+    """What became of one copy of a request."""
 
     ACCEPTED = enum.auto()
     DECLINED = enum.auto()
@@ -47,19 +47,21 @@ class Receipt(enum.Enum):
     UNANSWERED = enum.auto()
 
 
-class OrderChannel(Protocol):
+class AdminChannel(Protocol):
     """A way to the leader, with a time limit. Each method raises an error to end the attempts.
 
     `earlier` has the receipts of the copies that were sent so far.
     """
 
-    async def observe(self, order: LeaderOrder, earlier: set[Receipt], /) -> NodeStatus:
+    async def observe(self, request: AdminRequest, earlier: set[Receipt], /) -> NodeStatus:
         """Returns a status that would show the effect."""
 
-    async def send(self, order: LeaderOrder, earlier: set[Receipt], seen: NodeStatus, /) -> Receipt:
+    async def send(
+        self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus, /
+    ) -> Receipt:
         """Sends one copy, which was decided on the status `seen`."""
 
-    async def pause_order(self, order: LeaderOrder, /) -> None:
+    async def pause_request(self, request: AdminRequest, /) -> None:
         """Waits before the next attempt."""
 
 
@@ -69,36 +71,36 @@ def may_take_effect(earlier: set[Receipt]) -> bool:
 
 
 async def carry_out(
-    order: LeaderOrder, channel: OrderChannel, watch: Watch | None = None
+    request: AdminRequest, channel: AdminChannel, watch: Watch | None = None
 ) -> NodeStatus:
-    """Repeats an order until it has taken effect; returns the first status that shows the effect.
+    """Repeats a request until it has taken effect; returns the first status that shows the effect.
 
     Raises:
-        CommandFailure: the member that the order is about was replaced meanwhile.
+        CommandFailure: the member that the request is about was replaced meanwhile.
     """
     earlier: set[Receipt] = set()
     while True:
-        status = await channel.observe(order, earlier)
+        status = await channel.observe(request, earlier)
         if watch is not None:
             watch(status)
-        if order.is_done(status):
+        if request.is_done(status):
             return status
-        meant = order.member
+        meant = request.member
         present = None if meant is None else member_of(status, meant.id)
         if meant is not None and present is not None and present.data_id != meant.data_id:
             if not meant.data_id and not may_take_effect(earlier):
                 # A first member has reported its data id.
-                order = msgspec.structs.replace(order, member=present)
+                request = msgspec.structs.replace(request, member=present)
             elif status.configuration_is_committed:
                 raise CommandFailure(
                     f"member {meant.id} has another data directory than when this command "
                     "began, and is left as it is: check with `quorate member list`",
                     ExitStatus.OUTCOME_UNKNOWN,
                 )
-        # If no change is in progress, an order that was accepted was lost with its leader.
+        # If no change is in progress, a request that was accepted was lost with its leader.
         elif Receipt.ACCEPTED not in earlier or status.configuration_is_committed:
-            earlier.add(await channel.send(order, earlier, status))
-        await channel.pause_order(order)
+            earlier.add(await channel.send(request, earlier, status))
+        await channel.pause_request(request)
 
 
 def member_of(status: NodeStatus, node: int) -> MemberStatus | None:
@@ -106,20 +108,20 @@ def member_of(status: NodeStatus, node: int) -> MemberStatus | None:
     return next((member for member in status.members if member.id == node), None)
 
 
-# --------------------------------------------------------------------- the orders
+# --------------------------------------------------------------------- the requests
 
 
-def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> LeaderOrder:
+def addition(new: NodeStatus, *, learner: bool, waits_for_vote: bool = True) -> AdminRequest:
     """Makes a node a member: a learner, or a voter as soon as it has caught up."""
     needs_vote = waits_for_vote and not learner
     arguments = ("ADD", new.id, new.peer_address, new.client_address, new.data_id)
-    return LeaderOrder(
+    return AdminRequest(
         (*arguments, "LEARNER") if learner else arguments,
         _shows(new.id, lambda m: m.data_id == new.data_id and (m.votes or not needs_vote)),
     )
 
 
-def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> LeaderOrder:
+def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "") -> AdminRequest:
     """Removes a member, but no later one with its id.
 
     Args:
@@ -137,35 +139,35 @@ def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "")
             is_gone = known is None or (new_data_id != "" and known.data_id == new_data_id)
         return is_gone and status.configuration_is_committed
 
-    return LeaderOrder(("REMOVE", member.id, *(("FORCE",) if force else ())), is_done, member)
+    return AdminRequest(("REMOVE", member.id, *(("FORCE",) if force else ())), is_done, member)
 
 
-def promotion(before: NodeStatus, node: int) -> LeaderOrder:
+def promotion(before: NodeStatus, node: int) -> AdminRequest:
     """Makes a learner a voter as soon as it has caught up."""
-    return LeaderOrder(("PROMOTE", node), _shows(node, lambda m: m.votes), member_of(before, node))
+    return AdminRequest(("PROMOTE", node), _shows(node, lambda m: m.votes), member_of(before, node))
 
 
-def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> LeaderOrder:
+def address_change(before: NodeStatus, node: int, *, client: str, peer: str) -> AdminRequest:
     """Gives a member new addresses."""
     is_done = _shows(node, lambda m: (m.client_address, m.peer_address) == (client, peer))
-    return LeaderOrder(("ADDRESS", node, peer, client), is_done, member_of(before, node))
+    return AdminRequest(("ADDRESS", node, peer, client), is_done, member_of(before, node))
 
 
-def transfer_to(node: int) -> LeaderOrder:
+def transfer_to(node: int) -> AdminRequest:
     """Makes a voter the leader."""
-    return LeaderOrder(("TRANSFER", node), lambda status: status.leader == node)
+    return AdminRequest(("TRANSFER", node), lambda status: status.leader == node)
 
 
-def transfer_from(leader: int) -> LeaderOrder:
+def transfer_from(leader: int) -> AdminRequest:
     """Lets the leader choose its successor."""
-    return LeaderOrder(("TRANSFER",), lambda status: status.leader not in {None, leader})
+    return AdminRequest(("TRANSFER",), lambda status: status.leader not in {None, leader})
 
 
 def _has_latest_level(status: NodeStatus) -> bool:
     return all(status.level >= (member.latest_level or 1) for member in status.members)
 
 
-LEVEL_RAISE = LeaderOrder(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
+LEVEL_RAISE = AdminRequest(("RAISE",), _has_latest_level, command="QUORATE.LEVEL")
 """Raises the feature level to the latest one that all members know."""
 
 

@@ -53,7 +53,7 @@ def _clients(node: Sources) -> Fields:
 
 
 def _memory(node: Sources) -> Fields:
-    used, data, scripts = node.status.resident_bytes, node.view.data_bytes, node.figures.scripts
+    used, data, scripts = node.status.resident_bytes, node.status.data_bytes, node.figures.scripts
     peak, needed = peak_bytes(node), node.info.startup_bytes + data + node.status.raft_state_bytes
     return {
         "used_memory": used,
@@ -72,7 +72,7 @@ def _memory(node: Sources) -> Fields:
         "number_of_cached_scripts": scripts.scripts,
         "number_of_functions": scripts.functions,
         "number_of_libraries": scripts.libraries,
-        **_size("maxmemory", node.view.max_memory),
+        **_size("maxmemory", node.status.max_memory),
         "maxmemory_policy": node.figures.settings.eviction_policy.value,
         "mem_fragmentation_ratio": f"{used / max(1, needed):.2f}",
         "mem_fragmentation_bytes": used - needed,
@@ -257,17 +257,14 @@ def _keyspace(node: Sources) -> Fields:
 
 
 class InfoSection(NamedTuple):
-    """One section of `INFO`.
-
-    Attributes:
-        title: its heading. In lower case, it selects the section.
-        read: returns its fields, except those that are metrics.
-        is_default: whether `INFO` without arguments has it.
-    """
+    """One section of `INFO`."""
 
     title: str
+    """In lower case, it selects the section."""
     read: Callable[[Sources], Fields]
+    """Returns its fields, except those that are metrics."""
     is_default: bool = True
+    """Whether `INFO` without arguments has it."""
 
     def describe(self, node: Sources) -> str:
         """Returns the heading and the fields, each line with its end."""

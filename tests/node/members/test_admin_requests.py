@@ -1,16 +1,16 @@
-"""An order that arrives late does nothing.
+"""A request that arrives late does nothing.
 
-A node had rejoined, and then the network delivered the first copy of the order that removed the
+A node had rejoined, and then the network delivered the first copy of the request that removed the
 member it replaced. That removed the new member.
 """
 
 import pytest
 from tests.node.members.test_members import ADD_FOUR, SECOND, ask, members
 
-from quorate.node.cluster.orders import STAMP_TTL_US, order_conditions
+from quorate.node.cluster.admin_requests import STAMP_TTL_US, request_conditions
 
 MEMBER = "QUORATE.MEMBER"
-ORDERS = [
+REQUESTS = [
     (MEMBER, "ADD", 5, "peer:5", "client:5", "data-5", "LEARNER"),
     (MEMBER, "REMOVE", 4),
     (MEMBER, "REMOVE", 4, "FORCE"),
@@ -21,33 +21,33 @@ ORDERS = [
 ]
 
 
-def order(cluster, *words):
+def request(cluster, *words):
     reply = ask(cluster, cluster.leader.connect(), *words)
     cluster.run(SECOND)
     return reply
 
 
 def stamp(cluster):
-    return order_conditions(cluster.leader.node.status())
+    return request_conditions(cluster.leader.node.status())
 
 
 @pytest.fixture
 def with_learner(cluster):
     cluster.add(4)
     cluster.add(5)
-    assert order(cluster, *ADD_FOUR, "LEARNER") == "OK"
+    assert request(cluster, *ADD_FOUR, "LEARNER") == "OK"
     return cluster
 
 
 def replace_learner(cluster):
-    assert order(cluster, MEMBER, "REMOVE", 4) == "OK"
-    assert order(cluster, *ADD_FOUR[:-1], "data-new", "LEARNER") == "OK"
+    assert request(cluster, MEMBER, "REMOVE", 4) == "OK"
+    assert request(cluster, *ADD_FOUR[:-1], "data-new", "LEARNER") == "OK"
 
 
 def lead_a_later_term(cluster):
     first = cluster.leader
-    assert order(cluster, MEMBER, "TRANSFER") == "OK"
-    assert order(cluster, MEMBER, "TRANSFER", first.id) == "OK"
+    assert request(cluster, MEMBER, "TRANSFER") == "OK"
+    assert request(cluster, MEMBER, "TRANSFER", first.id) == "OK"
     assert cluster.leader is first
 
 
@@ -57,38 +57,38 @@ def wait(cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("meanwhile", [replace_learner, lead_a_later_term, wait])
-def test_late_orders_do_nothing(with_learner, meanwhile):
+def test_late_requests_do_nothing(with_learner, meanwhile):
     cluster, old = with_learner, stamp(with_learner)
     meanwhile(cluster)
     leader, before = cluster.leader, cluster.leader.node.raft.configuration
-    for words in ORDERS:
+    for words in REQUESTS:
         assert ask(cluster, leader.connect(), *words, *old).startswith("OUTDATED not executed")
     assert cluster.leader is leader
     assert leader.node.raft.configuration == before
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("words", ORDERS)
-def test_order_with_a_fresh_stamp_is_executed(with_learner, words):
-    reply = order(with_learner, *words, *stamp(with_learner))
+@pytest.mark.parametrize("words", REQUESTS)
+def test_request_with_a_fresh_stamp_is_executed(with_learner, words):
+    reply = request(with_learner, *words, *stamp(with_learner))
     assert reply in {"OK", "The cluster has the latest level"}
 
 
 def test_removal_names_its_member_by_the_data_id(with_learner):
     cluster = with_learner
     replace_learner(cluster)
-    assert order(cluster, MEMBER, "REMOVE", 4, "FORCE", "DATA", "data-4").startswith("OUTDATED")
-    assert order(cluster, MEMBER, "REMOVE", 4, "data", "data-new") == "OK"
+    assert request(cluster, MEMBER, "REMOVE", 4, "FORCE", "DATA", "data-4").startswith("OUTDATED")
+    assert request(cluster, MEMBER, "REMOVE", 4, "data", "data-new") == "OK"
     assert 4 not in members(cluster)
 
 
 def test_follower_names_the_leader_whatever_the_stamp(cluster):
     follower = cluster.followers[0]
-    assert order_conditions(follower.node.status()) == []
+    assert request_conditions(follower.node.status()) == []
     reply = ask(cluster, follower.connect(), MEMBER, "TRANSFER", *stamp(cluster))
     assert reply.startswith("NOTLEADER")
 
 
 @pytest.mark.parametrize("text", ["", "x", "a/1/2/-3", "a/1/2/" + "9" * 5000])
 def test_bad_stamp_is_refused(cluster, text):
-    assert order(cluster, MEMBER, "TRANSFER", "STAMP", text).startswith("ERR bad stamp")
+    assert request(cluster, MEMBER, "TRANSFER", "STAMP", text).startswith("ERR bad stamp")

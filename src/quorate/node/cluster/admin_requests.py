@@ -1,10 +1,10 @@
-"""Stamps that keep an order (an operator's command to the leader) from being executed late.
+"""Stamps that keep an admin request (an operator's command to the leader) from running late.
 
-A network can deliver an order long after its sender has retried it or exited. So the leader's
-status has a stamp, and the sender returns that with the order. The leader executes the order only
-in the state that the sender has seen: in the same term, with the same members, and soon afterwards.
+A network can deliver a request long after its sender has retried it or exited. So the leader's
+status has a stamp, and the sender returns that with the request. The leader executes it only in
+the state that the sender has seen: in the same term, with the same members, and soon afterwards.
 
-An order without a stamp is executed whenever it arrives, as earlier releases expect.
+A request without a stamp is executed whenever it arrives, as earlier releases expect.
 """
 
 from quorate.kv.errors import RefusedError
@@ -13,20 +13,17 @@ from quorate.raft.server_state import ServerState
 
 STAMP_TTL_US = 10_000_000
 TEMPORARY_CODES = frozenset({"NOTLEADER", "OUTDATED", "TRYAGAIN"})
-"""Error codes after which the order may be accepted shortly afterwards, with a new stamp."""
+"""Error codes after which the request may be accepted shortly afterwards, with a new stamp."""
 
 
 def not_leader_error(leader_address: str | None) -> RefusedError:
-    """Returns the refusal of an order by a node that does not lead."""
     return RefusedError(leader_address or "no leader is known", code="NOTLEADER")
 
 
-def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
-    """Returns the arguments that make an order conditional; none for an older leader.
+def request_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
+    """Returns the arguments that tie a request to this status, and to the member that it is about.
 
-    Args:
-        leader: the status on which the order was decided.
-        member: the member that the order is about.
+    A leader of an earlier release takes none.
     """
     if not leader.order_stamp:
         return []
@@ -34,7 +31,7 @@ def order_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> 
     return [*data, "STAMP", leader.order_stamp]
 
 
-class OrderStamps:
+class RequestStamps:
     """Issues and checks the stamps of one node."""
 
     def __init__(self, raft: ServerState, info: NodeInfo) -> None:
@@ -46,14 +43,14 @@ class OrderStamps:
         return f"{self._state}/{self._info.read_monotonic_us()}" if self._raft.is_leader else ""
 
     def checked(self, arguments: list[bytes]) -> list[bytes]:
-        """Returns an order without its stamp.
+        """Returns a request without its stamp.
 
         Raises:
             RefusedError: this node leads, and the stamp is not valid any more.
         """
         if len(arguments) < 4 or arguments[-2].upper() != b"STAMP":
             return arguments
-        if self._raft.is_leader:  # else the order itself is refused, with the leader's address
+        if self._raft.is_leader:  # else the request itself is refused, with the leader's address
             self._check(arguments[-1])
         return arguments[:-2]
 

@@ -1,0 +1,472 @@
+"""Compares a node's replica with those of the other members, and decides which side differs.
+
+**Reports.** Members send each other the checksums of their replies, and the digest of their
+contents in the latest round. No timer is needed: reports leave in turns that heartbeats and entries
+cause anyway, in one write with those messages.
+
+**Verdicts.** Each node judges from reports that it has received first-hand. A verdict needs a
+majority of the voters with one result. Without one, there is no way to know which side is right.
+All nodes then keep serving, because one differing key must not stop a cluster, and report the
+dispute. It stays open, so that a node which returns can still decide it. The nodes of a majority
+also report their verdict to the node that differs, which may have lost its results in a restart or
+may not hear all members.
+
+**Rounds.** The leader begins them. The period counts in cluster time from the last round that any
+running node has taken part in, so it continues across leader changes. If no node remembers one
+after a restart, the next comes soon.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from quorate.codec.errors import DECODER_ERRORS
+from quorate.kv.errors import RefusedError
+from quorate.kv.query import Query
+from quorate.node.cluster.admin_requests import not_leader_error
+from quorate.protocol.comparison_status import ComparisonStatus, DifferenceStatus
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
+from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.messages import Number, ReplicaReport
+from quorate.raft.ready import Envelope
+from quorate.replica.comparison.checksums import CHECKSUM_BYTES, Window
+from quorate.replica.comparison.rounds import Round, RoundState
+from quorate.replica.replica import Replica
+from quorate.storage.identity import Identity
+
+MAX_REPORTED_CHECKSUMS = 4_000
+"""With this many checksums, a report is still a small message (`wire.pieces`)."""
+_SILENCE_US = 5_000_000
+
+REPORT_INTERVAL_US = 100_000
+"""The least time between two reports to one member."""
+_REPETITION_US = 1_000_000
+"""An unchanged report is sent again after this time."""
+_DISPUTES_AT_A_TIME = 16
+_OVERDUE_PERIODS = 3
+_OVERDUE_DIGESTS = 10
+_OVERDUE_US = 30_000_000
+"""A round is overdue after the sum of these: periods, durations of a digest, and a fixed time."""
+
+MAX_DISPUTES = 64
+"""Beyond this number, the oldest dispute except the first is dropped."""
+
+MAX_ROUND_MS = 600_000
+"""A node that has not finished its part of a round within this time no longer delays the next."""
+_SHARE_AFTER_RESTART = 60
+"""After a restart, a round is due after the period divided by this: a minute by default."""
+
+
+class MajorityVerdict(msgspec.Struct, frozen=True, array_like=True):
+    """States that the data directory with this id differs from a majority."""
+
+    data_id: str
+    difference: DifferenceStatus
+
+
+class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The data of a `ReplicaReport`. A later report makes up for one that was lost."""
+
+    data_id: str
+    boot: Number
+    """How many times the sender has started."""
+    first_index: Number
+    """The index of the entry that the first checksum covers."""
+    checksums: bytes
+    """Consecutive checksums, starting where the receiver asked."""
+    wanted_index: Number
+    """The first index for which the sender wants the receiver's checksum."""
+    round: Round | None
+    """The sender's part in its latest round."""
+    is_quarantined: bool
+    verdict: MajorityVerdict | None
+    """Set if a majority that includes the sender has outvoted the receiver."""
+
+
+encode_report = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(ComparisonReport).decode
+
+
+def _decode_report(data: bytes) -> ComparisonReport | None:
+    """Returns None for a malformed report, which later shows as an overdue round."""
+    try:
+        report = _decode(data)
+    except DECODER_ERRORS:
+        return None
+    return None if len(report.checksums) % CHECKSUM_BYTES else report
+
+
+class _Subject(NamedTuple):
+    """What is compared: the replies to an entry, or the contents at the entry of a round."""
+
+    kind: Literal["replies", "contents"]
+    entry: int
+
+
+class _Peer:
+    """What one process of another member has reported."""
+
+    def __init__(self, report: ComparisonReport) -> None:
+        self.report = report
+        self.checksums = Window()
+        self.next_index = 0
+        """The next entry to compare; earlier ones were compared or are no longer kept."""
+        self._heard_at = 0
+
+    def take(self, report: ComparisonReport, now: int) -> None:
+        self.report, self._heard_at = report, now
+        if report.checksums:
+            self.checksums.add(report.first_index, report.checksums)
+
+    def is_heard(self, now: int) -> bool:
+        """Whether its latest report is recent."""
+        return now - self._heard_at < _SILENCE_US
+
+    def result_of(self, subject: _Subject) -> bytes:
+        """Returns what it has reported on a subject; empty if nothing."""
+        if subject.kind == "replies":
+            return self.checksums.at(subject.entry)
+        latest = self.report.round
+        return latest.digest if latest is not None and latest.index == subject.entry else b""
+
+    def take_differences(self, own: Window, most: int) -> list[int]:
+        """Compares the new entries that both have applied; returns the first `most` that differ."""
+        theirs = self.checksums
+        start = max(self.next_index, own.first_index, theirs.first_index)
+        stop = min(own.next_index, theirs.next_index, start + 2 * MAX_REPORTED_CHECKSUMS)
+        if start >= stop:
+            return []
+        self.next_index = stop
+        one, other = own.between(start, stop), theirs.between(start, stop)
+        if one == other:
+            return []
+        pairs = zip(memoryview(one).cast("I"), memoryview(other).cast("I"), strict=True)
+        return [index for index, (mine, its) in enumerate(pairs, start) if mine != its][:most]
+
+
+class Comparer:
+    """Compares one replica with the others."""
+
+    def __init__(self, replica: Replica[Query, Reply], identity: Identity, now: int) -> None:
+        self.due_at = now
+        """The earliest time at which `advance` has work; read-only."""
+        self.verdict: DifferenceStatus | None = None
+        """This node's first difference from a majority since it started; read-only."""
+        self.undecided: DifferenceStatus | None = None
+        """The oldest difference that no majority has decided; read-only."""
+        self._replica = replica
+        self._raft = replica.raft
+        self._identity = identity
+        self._schedule = _Schedule(replica, now)
+        self._disputes = _Disputes(replica.raft.me)
+        self._takes_reports: set[NodeId] = set()
+        self._peers: dict[NodeId, _Peer] = {}
+        self._sent: dict[NodeId, tuple[ComparisonReport, int]] = {}
+        self._set_period_s = 0
+        self._period_s = 0  # in force
+        self._compared_round = 0
+        self._compared_at = now
+
+    def announced(self, node: NodeId, *, takes_reports: bool) -> None:
+        """Records whether another node has announced that it accepts reports."""
+        if takes_reports:
+            self._takes_reports.add(node)
+        else:
+            self._takes_reports.discard(node)
+
+    def set_period(self, period_s: int) -> None:
+        """Records the cluster's `compare-period-s`."""
+        self._set_period_s = period_s
+
+    def advance(self, now: int) -> None:
+        """Compares what has been reported, and begins a round that is due."""
+        self.due_at = now + REPORT_INTERVAL_US
+        self._replica.digester.check_snapshot()
+        self._take_reports(now)
+        self._replica.set_quarantined_peers(self._quarantined)
+        for node, peer in self._peers.items():
+            self._compare_with(node, peer, now)
+        for node, peer in self._peers.items():
+            self._disputes.collect(node, peer)
+        self._disputes.judge(self._raft.configuration, self._quarantined)
+        self.verdict = self.verdict or self._disputes.outvoted.get(self._raft.me)
+        self.undecided = next(self._disputes.undecided(self._quarantined), None)
+        period_s = self._present_period_s
+        if period_s != self._period_s:
+            self._period_s, self._compared_at = period_s, now
+        if self._peers:
+            self._schedule.advance(self._rounds(now), now, period_s=period_s)
+
+    def take_messages(self, now: int, *, is_quarantined: bool) -> list[Envelope]:
+        """Returns the reports to send after `advance`."""
+        messages = []
+        for member in self._raft.configuration.members:
+            if member.id in self._takes_reports:
+                report = self._report_for(member.id, now, is_quarantined=is_quarantined)
+                last, sent_at = self._sent.get(member.id, (None, 0))
+                if report != last or now >= sent_at + _REPETITION_US:
+                    self._sent[member.id] = report, now
+                    messages.append(Envelope(member.id, ReplicaReport(0, 0, encode_report(report))))
+        return messages
+
+    def begin_round(self, now: int, *, leader_address: str | None = None) -> int:
+        """Executes `QUORATE.COMPARE`; see `_Schedule.begin`."""
+        return self._schedule.begin(self._rounds(now), now, leader_address=leader_address)
+
+    def status(self, now: int) -> ComparisonStatus:
+        digester = self._replica.digester
+        own = digester.round
+        allowed_us = (
+            _OVERDUE_PERIODS * self._period_s * 1_000_000
+            + _OVERDUE_DIGESTS * digester.duration_us
+            + _OVERDUE_US
+        )
+        waited_us = now - self._compared_at
+        return ComparisonStatus(
+            replies_index=max([0, *(peer.next_index - 1 for peer in self._peers.values())]),
+            period_s=self._period_s,
+            proposed_index=self._schedule.proposed_index,
+            round_index=0 if own is None else own.index,
+            round_state="" if own is None else own.state.value,
+            digest="" if own is None else own.digest.hex(),
+            overdue_ms=waited_us // 1000 if self._period_s and waited_us > allowed_us else 0,
+            undecided=self.undecided,
+        )
+
+    @property
+    def _present_period_s(self) -> int:
+        state, configuration = self._replica.state, self._raft.configuration
+        has_others = len(configuration.members) > 1 and configuration.member(self._raft.me)
+        return self._set_period_s if state.level >= Since.COMPARISON and has_others else 0
+
+    @property
+    def _quarantined(self) -> list[NodeId]:
+        return [node for node, peer in self._peers.items() if peer.report.is_quarantined]
+
+    def _rounds(self, now: int) -> list[Round]:
+        rounds = [peer.report.round for peer in self._peers.values() if peer.is_heard(now)]
+        return [each for each in (self._replica.digester.round, *rounds) if each is not None]
+
+    def _take_reports(self, now: int) -> None:
+        for node, data in self._replica.take_peer_reports().items():
+            if (report := _decode_report(data)) is not None:
+                self._take_report(node, report, now)
+        configuration = self._raft.configuration
+        for node in [node for node in self._peers if configuration.member(node) is None]:
+            del self._peers[node]
+            self._sent.pop(node, None)
+            self._disputes.forget(node)
+
+    def _take_report(self, node: NodeId, report: ComparisonReport, now: int) -> None:
+        peer = self._peers.get(node)
+        if peer is not None and peer.report.data_id != report.data_id:
+            self._disputes.forget(node)
+            peer = None
+        if peer is None or peer.report.boot != report.boot:  # a replay may give other replies
+            peer = self._peers[node] = _Peer(report)
+        peer.take(report, now)
+        if report.verdict is not None and report.verdict.data_id == self._identity.data_id:
+            self.verdict = self.verdict or report.verdict.difference
+
+    def _compare_with(self, node: NodeId, peer: _Peer, now: int) -> None:
+        checksums = self._replica.checksums
+        for index in peer.take_differences(checksums, _DISPUTES_AT_A_TIME):
+            self._disputes.open(_Subject("replies", index), checksums.at(index))
+        own = self._replica.digester.round
+        if own is None or not own.digest:
+            return
+        subject = _Subject("contents", own.index)
+        if not (digest := peer.result_of(subject)):
+            return
+        if digest == own.digest:
+            self._disputes.agreed(node, own.index)
+        else:
+            self._disputes.open(subject, own.digest)
+        if own.index > self._compared_round:
+            self._compared_round, self._compared_at = own.index, now
+
+    def _report_for(self, node: NodeId, now: int, *, is_quarantined: bool) -> ComparisonReport:
+        own, peer = self._replica.checksums, self._peers.get(node)
+        start, checksums, verdict = 0, b"", None
+        wanted = own.first_index or self._replica.state.last_applied + 1
+        if peer is not None:
+            wanted = max(wanted, peer.checksums.next_index)
+            if peer.is_heard(now):
+                start = max(peer.report.wanted_index, own.first_index)
+                checksums = own.between(start, start + MAX_REPORTED_CHECKSUMS)
+            lost = self._disputes.outvoted.get(node)
+            if lost is not None and self._raft.me in lost.nodes and not is_quarantined:
+                verdict = MajorityVerdict(peer.report.data_id, lost)
+        return ComparisonReport(
+            data_id=self._identity.data_id,
+            boot=self._identity.boot,
+            first_index=start,
+            checksums=checksums,
+            wanted_index=wanted,
+            round=self._replica.digester.round,
+            is_quarantined=is_quarantined,
+            verdict=verdict,
+        )
+
+
+class _Disputes:
+    """The open disputes of one node."""
+
+    def __init__(self, me: NodeId) -> None:
+        self.outvoted: dict[NodeId, DifferenceStatus] = {}
+        """The first dispute that each node has lost, this node included; read-only."""
+        self._me = me
+        self._results: dict[_Subject, dict[NodeId, bytes]] = {}
+        self._agreed_index: dict[NodeId, int] = {}
+
+    def open(self, subject: _Subject, own: bytes) -> None:
+        """Records that another node's result differs from this one."""
+        self._results.setdefault(subject, {self._me: own})
+        if len(self._results) > MAX_DISPUTES:
+            del self._results[list(self._results)[1]]
+
+    def collect(self, node: NodeId, peer: _Peer) -> None:
+        """Records another node's results, as far as it has reported them."""
+        for subject, results in self._results.items():
+            if result := peer.result_of(subject):
+                results[node] = result
+
+    def agreed(self, node: NodeId, index: int) -> None:
+        """Records equal contents in a round: earlier differences have left no trace in the data."""
+        self._agreed_index[node] = index
+
+    def forget(self, node: NodeId) -> None:
+        """Drops the results of a data directory that is no longer a member."""
+        self.outvoted.pop(node, None)
+        self._agreed_index.pop(node, None)
+        for results in self._results.values():
+            results.pop(node, None)
+
+    def judge(self, configuration: Configuration, quarantined: Collection[NodeId]) -> None:
+        """Closes the disputes that are decided, and notes the nodes that have lost them.
+
+        Nodes that are quarantined or outvoted cannot outvote another one by themselves. All nodes
+        judge in the order of the log, so one is left to serve even if each differs once before any
+        quarantine is reported.
+        """
+        for subject in sorted(self._results, key=lambda each: each.entry):
+            results = self._results[subject]
+            if len(set(results.values())) > 1:
+                majority = _majority(results, configuration)
+                if not set(majority).difference(quarantined, self.outvoted):
+                    continue
+                for node, result in results.items():
+                    if result != results[majority[0]]:
+                        self.outvoted.setdefault(node, DifferenceStatus(*subject, majority))
+            del self._results[subject]
+
+    def undecided(self, quarantined: Collection[NodeId]) -> Iterator[DifferenceStatus]:
+        """Yields the differences from nodes that still serve, oldest first."""
+        for subject, results in self._results.items():
+            nodes = [
+                node
+                for node, result in results.items()
+                if result != results[self._me]
+                and node not in quarantined
+                and self._agreed_index.get(node, 0) < subject.entry
+            ]
+            if nodes:
+                yield DifferenceStatus(*subject, tuple(sorted(nodes)))
+
+
+def _majority(results: dict[NodeId, bytes], configuration: Configuration) -> tuple[NodeId, ...]:
+    """Returns the voters that share a result, if they are a majority."""
+    sides: dict[bytes, list[NodeId]] = {}
+    for node in filter(configuration.is_voter, sorted(results)):
+        sides.setdefault(results[node], []).append(node)
+    largest = max(sides.values(), key=len, default=[])
+    return tuple(largest) if len(largest) >= configuration.majority else ()
+
+
+class _Schedule:
+    """Begins rounds while this node leads.
+
+    Its methods take the latest rounds of this node and of the members that it hears.
+    """
+
+    def __init__(self, replica: Replica[Query, Reply], now: int) -> None:
+        self._replica = replica
+        self._raft = replica.raft
+        self._restarted_at = now if replica.raft.last_index else None
+        self._last_time_ms: int | None = None
+        self._proposed = (0, 0)  # term and index
+
+    @property
+    def proposed_index(self) -> int:
+        """The last round that this node has begun in its current leadership; else 0."""
+        term, index = self._proposed
+        return index if self._raft.is_leader and term == self._raft.current_term else 0
+
+    def advance(self, rounds: Sequence[Round], now: int, *, period_s: int) -> None:
+        """Begins a round if the period is over, or repeats one that a node has left out."""
+        for each in rounds:
+            if each.state is not RoundState.MISSED:
+                self._last_time_ms = max(self._last_time_ms or 0, each.time_ms)
+        if not self._raft.is_leader or self._is_busy(rounds, now):
+            return
+        states = self._states_in_latest(rounds, now)
+        if RoundState.SNAPSHOTTING in states:
+            return
+        if RoundState.LEFT_OUT in states:
+            self._propose(now, is_repeat=True)
+        elif period_s and self._is_due(now, period_s * 1000):
+            self._propose(now, is_repeat=False)
+
+    def begin(self, rounds: Sequence[Round], now: int, *, leader_address: str | None) -> int:
+        """Begins a round for an operator, and returns its index.
+
+        Raises:
+            RefusedError: a round is impossible, or has to wait.
+        """
+        raft = self._raft
+        if not raft.is_leader:
+            raise not_leader_error(leader_address)
+        if len(raft.configuration.members) == 1:
+            raise RefusedError("the cluster has one member, so there is nothing to compare")
+        if self._is_busy(rounds, now):
+            raise RefusedError("a comparison or a change of leader is under way", code="TRYAGAIN")
+        if self._replica.state.level < Since.COMPARISON:
+            raise RefusedError(
+                f"comparing contents needs level {Since.COMPARISON}, and this cluster has an "
+                "earlier one: see `quorate upgrade`"
+            )
+        self._propose(now, is_repeat=False)
+        return self.proposed_index
+
+    def _is_busy(self, rounds: Sequence[Round], now: int) -> bool:
+        state = self._replica.state
+        return (
+            state.last_applied_term < self._raft.current_term  # its log may hold a round
+            or state.last_applied < self.proposed_index
+            or self._raft.is_transferring
+            or RoundState.COMPUTING in self._states_in_latest(rounds, now)
+        )
+
+    def _states_in_latest(self, rounds: Sequence[Round], now: int) -> set[RoundState]:
+        latest = max((each.index for each in rounds), default=0)
+        oldest_ms = self._raft.time_ms(now) - MAX_ROUND_MS
+        return {
+            each.state
+            for each in rounds
+            if each.index == latest
+            and (each.time_ms > oldest_ms or each.state is RoundState.LEFT_OUT)
+        }
+
+    def _is_due(self, now: int, period_ms: int) -> bool:
+        if self._raft.time_ms(now) >= (self._last_time_ms or 0) + period_ms:
+            return True
+        if self._last_time_ms is not None or self._restarted_at is None:
+            return False
+        return now - self._restarted_at >= period_ms * 1000 // _SHARE_AFTER_RESTART
+
+    def _propose(self, now: int, *, is_repeat: bool) -> None:
+        if self._replica.state.level >= Since.COMPARISON:
+            self._replica.begin_round(now, is_repeat=is_repeat)
+            self._proposed = (self._raft.current_term, self._raft.last_index)
