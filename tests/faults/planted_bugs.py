@@ -37,7 +37,7 @@ from quorate.testing.lab.judgement import Judgement
 from quorate.testing.lab.runner import ClockKind, run_scenario
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.foundings import simulate_foundings
-from quorate.testing.simulator.run import RunOptions, draw_options
+from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
 
 

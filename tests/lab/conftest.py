@@ -3,9 +3,8 @@ import pytest
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import Edition
 from quorate.testing.lab.environment.world import LabWorld
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.scheduler import RealTime, Scheduler, VirtualTime
 from quorate.testing.simulator.machines.tasks import Tasks
-from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
 
 
 @pytest.fixture

@@ -25,9 +25,9 @@ from quorate.raft.messages import PeerMessage
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.machines.clock import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.server_disk import CLUSTER_ID
 from quorate.testing.simulator.settings import HEALTHY

@@ -13,7 +13,7 @@ from quorate.replica.settings import SnapshotSettings
 from quorate.testing.simulator.checks.history import History
 from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.settings import ClientSettings, ServerSettings
-from quorate.testing.simulator.workloads.clients import LargeValuesClient, PlainClient
+from quorate.testing.simulator.workloads.appends import LargeValuesClient, PlainClient
 
 LARGE_VALUES = 4
 """With as many large values, a snapshot has several sections and is sent in several pieces."""

@@ -6,21 +6,21 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.client.core.clerk.transactions import TransactionRun
-from quorate.testing.simulator.checks.feed_history import (
+from quorate.testing.simulator.checks.history import NumberedWrite
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.coordination import workload
+from quorate.testing.simulator.workloads.coordination.base import commit
+from quorate.testing.simulator.workloads.coordination.feeds import (
     FeedHistory,
+    Feeds,
     RecordedChange,
     RecordedListing,
     RecordedReader,
     TrueChange,
 )
-from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
-from quorate.testing.simulator.checks.numbered_write import NumberedWrite
-from quorate.testing.simulator.errors import HistoryError
-from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.runner import simulate
-from quorate.testing.simulator.workloads.coordination import mix
-from quorate.testing.simulator.workloads.coordination.feeds import Feeds
-from quorate.testing.simulator.workloads.coordination.transactions import commit
+from quorate.testing.simulator.workloads.coordination.locks import LockHistory, RecordedClaim
+from quorate.testing.swarm.runs import simulate
 
 
 def history_of(places, *claims):
@@ -135,6 +135,6 @@ class CrowdedFeeds(Feeds):
 
 @pytest.mark.long
 def test_keys_that_are_freed_late_cause_no_false_alarm(monkeypatch):
-    monkeypatch.setattr(mix, "Feeds", CrowdedFeeds)
+    monkeypatch.setattr(workload, "Feeds", CrowdedFeeds)
     result = simulate(RunOptions(seed=11, seconds=2, tempo=3, coordination=True))
     assert result.failure is None

@@ -9,8 +9,8 @@ import pytest
 SCRIPT = """
 import sys
 import msgspec
-from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.runner import simulate
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.swarm.runs import simulate
 
 options = dict.fromkeys(sys.argv[2:], True)
 result = simulate(RunOptions(seed=int(sys.argv[1]), seconds=3, **options))

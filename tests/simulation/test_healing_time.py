@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from quorate.testing.simulator.checks.health import CatchingUp
+from quorate.testing.simulator.checks.healing import CatchingUp
 
 STEP_US = 100_000
 

@@ -2,10 +2,9 @@
 
 import pytest
 
-from quorate.testing.simulator.checks.collection_history import CollectionCall, CollectionHistory
-from quorate.testing.simulator.checks.history import History, Writer
-from quorate.testing.simulator.checks.numbered_write import NumberedWrite, find_overtaken
-from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.checks.history import History, NumberedWrite, Writer, find_overtaken
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.collections import CollectionCall, CollectionHistory
 
 CLERK = Writer(b"clerk", settles=True)
 

@@ -6,11 +6,10 @@ import pytest
 from tests.simulation.cluster import SECOND
 
 from quorate.raft.configuration import Configuration, Member, NodeId
-from quorate.testing.simulator.checks.configurations import CommittedConfigurations
+from quorate.testing.simulator.checks.invariants import CommittedConfigurations
 from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.faults.tolerance import Tolerance
-from quorate.testing.simulator.workloads.operator import Operator
+from quorate.testing.simulator.faults.operator import Operator, Tolerance
+from quorate.testing.simulator.violations import InvariantError
 
 
 class OperatedCluster(SimulatedCluster):

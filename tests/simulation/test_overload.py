@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.testing.simulator.run import draw_options
+from quorate.testing.simulator.settings import draw_options
 from quorate.testing.simulator.world import World
 
 

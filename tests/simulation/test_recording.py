@@ -14,12 +14,11 @@ from quorate.raft.messages import AppendEntries, AppendEntriesAnswer, PreVote
 from quorate.replica.replica import Replica
 from quorate.testing.simulator.checks.history import History
 from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.errors import HistoryError, InvariantError
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
-from quorate.testing.simulator.recorder import MAX_TEXT, RunRecorder
-from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.settings import PERFECT
+from quorate.testing.simulator.recording import MAX_TEXT, RunRecorder
+from quorate.testing.simulator.settings import PERFECT, RunOptions
+from quorate.testing.simulator.violations import HistoryError, InvariantError
 from quorate.testing.simulator.world import World
 
 ONE, TWO = NodeId(1), NodeId(2)

@@ -12,16 +12,16 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.node.open_connections import OpenConnections
 from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
-from quorate.testing.simulator.checks.memory import check_memory
-from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.faults.damage import damage_log
+from quorate.testing.simulator.checks.healing import check_memory
+from quorate.testing.simulator.faults.kinds import damage_log
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.rare_events import RARE_EVENTS
-from quorate.testing.simulator.run import RunOptions, draw_options
-from quorate.testing.simulator.runner import record, shrink, simulate
+from quorate.testing.simulator.settings import RunOptions, draw_options
+from quorate.testing.simulator.violations import InvariantError
 from quorate.testing.simulator.world import World
+from quorate.testing.swarm.rare_events import RARE_EVENTS
+from quorate.testing.swarm.runs import record, shrink, simulate
 
 OPTIONS = RunOptions(seed=7, seconds=4)
 

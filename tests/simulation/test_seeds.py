@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from quorate.testing.simulator.run import RunOptions, draw_options
+from quorate.testing.simulator.settings import RunOptions, draw_options
 from quorate.testing.simulator.world import World
 
 pytestmark = pytest.mark.long

@@ -14,7 +14,7 @@ from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
 from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines import slow_line
-from quorate.testing.simulator.workloads.clients import LargeValuesClient
+from quorate.testing.simulator.workloads.appends import LargeValuesClient
 
 MEGABYTE = 1_000_000
 MBIT = 1_000_000 // 8

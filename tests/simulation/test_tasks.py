@@ -2,10 +2,9 @@
 
 import pytest
 
-from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.scheduler import RealTime, Scheduler, VirtualTime
 from quorate.testing.simulator.machines.tasks import Future, Tasks
-from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
+from quorate.testing.simulator.violations import LivenessError
 
 
 @pytest.fixture(params=[VirtualTime, RealTime])

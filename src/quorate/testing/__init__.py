@@ -25,8 +25,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from quorate.testing.classes.clients import SimulatedNode
-    from quorate.testing.classes.report import SimulationError
-    from quorate.testing.classes.simulation import Simulation, SimulationSummary
+    from quorate.testing.classes.simulation import Simulation, SimulationError, SimulationSummary
     from quorate.testing.temporary.cluster import TemporaryCluster
     from quorate.testing.temporary.node import TemporaryNode
     from quorate.tools.local_cluster.cluster_file import LocalClusterError
@@ -45,7 +44,7 @@ _HOMES = {
     "LocalClusterError": "quorate.tools.local_cluster.cluster_file",
     "SimulatedNode": "quorate.testing.classes.clients",
     "Simulation": "quorate.testing.classes.simulation",
-    "SimulationError": "quorate.testing.classes.report",
+    "SimulationError": "quorate.testing.classes.simulation",
     "SimulationSummary": "quorate.testing.classes.simulation",
     "TemporaryCluster": "quorate.testing.temporary.cluster",
     "TemporaryNode": "quorate.testing.temporary.node",

@@ -9,17 +9,17 @@ from tests.faults.plants import raft_plants
 from tests.support import browser as browsers
 
 from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.recorder import RunRecorder
 from quorate.testing.simulator.recording import (
     RecordedCall,
     RecordedFailure,
     RecordedFault,
     RecordedMessage,
     Recording,
+    RunRecorder,
     ServerSample,
 )
-from quorate.testing.simulator.run import RunOptions
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import InvariantError
 from quorate.testing.simulator.world import World
 from quorate.testing.swarm.page import render
 

@@ -20,11 +20,11 @@ from quorate.client.core.errors import ClerkError
 from quorate.embedded.events import EventListener
 from quorate.embedded.link import NodeLink
 from quorate.node.local.call import CallEnding, LocalCall
-from quorate.testing.classes.pictures import shorten
+from quorate.testing.classes.frozen_copies import shorten
 from quorate.testing.classes.steps import MistakeError, tag
 from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
-from quorate.testing.simulator.errors import HistoryError
 from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.violations import HistoryError
 
 _KEY = b"the log"
 _MAX_PAUSE_S = 0.4

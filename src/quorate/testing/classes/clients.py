@@ -1,23 +1,34 @@
-"""The program's clients: each lives in the process of one node, and dies and starts with it."""
+"""The program's clients, and the simulated servers that run them.
+
+Each process of a server has a node, an event loop and some of the clients. A client dies and starts
+with that process.
+"""
 
 import asyncio
 import inspect
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from quorate.classes.errors import VersionNotInForceError
+from quorate.classes.host import ClassHost
 from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
 from quorate.embedded.async_handle import AsyncNodeHandle
 from quorate.embedded.base_handle import ClassT_co
 from quorate.embedded.class_calls import ClassCalls
 from quorate.embedded.link import NodeLink
-from quorate.testing.classes.calls import CLIENT_ROUND, ClientRound
+from quorate.node.node import Node
+from quorate.node.service import Service
+from quorate.testing.classes.calls import CLIENT_ROUND, CallLog, ClientRound, RecordingLink
+from quorate.testing.classes.inspector import Inspector
 from quorate.testing.classes.local_inputs import is_users_file
 from quorate.testing.classes.steps import MistakeError
 from quorate.testing.classes.subject import ClientFunction, describe_error
+from quorate.testing.classes.virtual_loop import VirtualLoop
 from quorate.testing.simulator.checks.history import Writer
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.server import SimulatedServer
 
 _MAX_RESTART_PAUSE_S = 0.1
 
@@ -129,3 +140,91 @@ def _is_caused_by_faults(error: BaseException) -> bool:
     """Whether a client that this error has ended starts again, as it would under a supervisor."""
     kinds = (NotExecutedError, OutcomeUnknownError, VersionNotInForceError)
     return isinstance(error, kinds) and not isinstance(error, CommandError)
+
+
+class Installation(NamedTuple):
+    """The program on one server.
+
+    Attributes:
+        service: what its node replicates.
+        host: the class, as the clients call it.
+        clients: the clients that live on this server.
+        calls: records their calls.
+        inspector: gets their mistakes.
+        rng: draws their pauses.
+    """
+
+    service: Service
+    host: ClassHost
+    clients: Sequence[ProgramClient]
+    calls: CallLog
+    inspector: Inspector
+    rng: random.Random
+
+
+class ProgramServer(SimulatedServer):
+    """A server that starts the clients of its installation with each process.
+
+    Attributes:
+        loops: the event loop of each process so far.
+    """
+
+    def __init__(self, *args: Any, **options: Any) -> None:  # noqa: ANN401 - those of the base
+        super().__init__(*args, **options)
+        self.loops: list[VirtualLoop] = []
+        self._installation: Installation
+        self._link: RecordingLink | None = None
+
+    def install(self, installation: Installation) -> None:
+        """Replaces the program, and restarts the process if one runs."""
+        self._installation, self.service = installation, installation.service
+        if self.is_up:
+            self.kill(power=False)
+            self.start()
+
+    def start(self) -> None:
+        super().start()
+        if self.node is None:
+            return
+        _, host, clients, calls, _, rng = self._installation
+        loop = VirtualLoop(self._scheduler, self._process, self._task_failed)  # type: ignore[abstract]
+        self.loops.append(loop)
+        self._link = link = RecordingLink(self.id, calls, host.describe, rng)
+        limit = self._settings.node.limits.max_value_bytes
+        with loop.as_running_loop():
+            link.open()
+            link.attach(self.node, lambda: self.feed(lambda _node: None))
+            for client in clients:
+                client.start(link, ClassCalls(host, max_command_bytes=limit))
+
+    def end_clients(self) -> None:
+        """Ends the program's own code for good, and lets the node go on."""
+        if self._link is not None:
+            self._link.die()
+            self._link = None
+            self.loops[-1].stop()
+
+    def _task_failed(self, error: BaseException) -> None:
+        text = f"A task on node {self.id} has raised {describe_error(error)}"
+        self._installation.inspector.report(MistakeError(text))
+
+    def _turn_ended(self, node: Node) -> None:
+        super()._turn_ended(node)
+        if self._link is not None:
+            with self.loops[-1].as_running_loop():
+                self._link.after_turn()
+
+    def _end(self) -> None:
+        self.end_clients()
+        super()._end()
+
+
+class ProgramCluster(SimulatedCluster):
+    """A cluster of `ProgramServer`s."""
+
+    server_class = ProgramServer
+
+    @property
+    def programs(self) -> list[ProgramServer]:
+        """All servers."""
+        return [server for server in self.in_use if isinstance(server, ProgramServer)]

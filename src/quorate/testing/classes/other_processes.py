@@ -14,8 +14,7 @@ import msgspec
 
 from quorate.replica.failures import Place
 from quorate.testing.classes import replayer
-from quorate.testing.classes.importing import source_of
-from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayJob
+from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayJob, source_of
 from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcome
 from quorate.testing.classes.world import ClassWorld
 

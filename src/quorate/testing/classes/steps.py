@@ -18,9 +18,9 @@ from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.replica.failures import Place
 from quorate.replica.machines.state_machine import SnapshotRefusedError
-from quorate.testing.classes.pictures import Picture
+from quorate.testing.classes.frozen_copies import Picture
 from quorate.testing.simulator.checks.history import RecordedAppend
-from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.violations import HistoryError
 
 _TAG = b"\xc1"
 _NUMBER_BYTES = 4

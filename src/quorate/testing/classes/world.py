@@ -20,9 +20,13 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.replica.settings import SessionLimits
 from quorate.testing.classes.calls import CallLog, RecordedOperation, client_of
-from quorate.testing.classes.clients import ProgramClient
+from quorate.testing.classes.clients import (
+    Installation,
+    ProgramClient,
+    ProgramCluster,
+    ProgramServer,
+)
 from quorate.testing.classes.inspector import Inspector
-from quorate.testing.classes.servers import Installation, ProgramCluster, ProgramServer
 from quorate.testing.classes.steps import MistakeError
 from quorate.testing.classes.subject import (
     ProgramRelease,
@@ -30,20 +34,19 @@ from quorate.testing.classes.subject import (
     describe_error,
     describe_failed_check,
 )
-from quorate.testing.simulator.checks.health import describe_down, describe_lag
+from quorate.testing.simulator.checks.healing import describe_down, describe_lag
 from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.draws import (
+from quorate.testing.simulator.faults.operator import Operator, Tolerance
+from quorate.testing.simulator.faults.schedule import Faults
+from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
+from quorate.testing.simulator.recording import RunRecorder
+from quorate.testing.simulator.settings import (
     RATES_FOR_EXPIRY,
+    RunOptions,
+    ServerSettings,
     draw_network_faults,
     draw_server_settings,
 )
-from quorate.testing.simulator.faults.schedule import Faults
-from quorate.testing.simulator.faults.tolerance import Tolerance
-from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
-from quorate.testing.simulator.recorder import RunRecorder
-from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.settings import ServerSettings
-from quorate.testing.simulator.workloads.operator import Operator
 from quorate.testing.simulator.world import HEALING_US
 
 _TEMPO = 6

@@ -14,10 +14,9 @@ from quorate.testing.checker import Operation
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
 from quorate.testing.lab.environment.edition import SECOND_US, Edition, PartResult
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld, Scenario
-from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.scheduler import RealTime, Scheduler, VirtualTime
 from quorate.testing.simulator.machines.tasks import Tasks
-from quorate.testing.simulator.machines.time_source import RealTime, VirtualTime
+from quorate.testing.simulator.violations import LivenessError
 
 HUNG_AFTER_US = 600 * SECOND_US
 """The course's limit for a whole package of tests; here it is the limit for a single test."""

@@ -1,11 +1,40 @@
 """The recording of one simulated run: states of servers, messages, faults and clients' calls.
 
-A `recorder.RunRecorder` makes it, and the web page of `quorate swarm --record` shows it.
+A world calls its `RunRecorder`, which changes nothing of what happens, and `swarm.page` shows the
+`Recording`. In a long run, the oldest messages, calls and changes of log indices are dropped.
+Leaders, terms, faults and the reasons why servers were down are kept for the whole run.
+
+All times are virtual microseconds, and all lists are in the order of time.
 """
 
-from collections.abc import Sequence
+import re
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
 import msgspec
+
+from quorate.node.node import Node
+from quorate.raft.configuration import NodeId
+from quorate.raft.messages import (
+    AppendEntries,
+    AppendEntriesAnswer,
+    Forward,
+    ForwardAnswer,
+    InstallSnapshot,
+    InstallSnapshotAnswer,
+    PeerMessage,
+    PreVote,
+    PreVoteAnswer,
+    ReadIndexAnswer,
+    RequestVote,
+    RequestVoteAnswer,
+    SnapshotNeeded,
+)
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.violations import HistoryError
 
 UNDER_WAY, ARRIVED, LOST, CUT_OFF = "under way", "arrived", "lost", "cut off"
 """The possible fates of a message."""
@@ -161,3 +190,343 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     messages_since: int
     details_since: int
     calls_since: int
+
+
+MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
+"""See `RunRecorder`. With these limits, the web page of a recording has about 15 MB."""
+MAX_TEXT = 4_000
+"""A longer text has its middle cut out: the message of a failed check may hold whole values."""
+_SHOWN_ELEMENTS = 3
+_HEARTBEAT = "Heartbeat"
+
+
+class _ProcessState(NamedTuple):
+    """The state of a server that can change while the server does nothing."""
+
+    node: Node | None
+    is_paused: bool
+
+
+class MessageCopy:
+    """Records whether a copy of a message arrives."""
+
+    def __init__(self, message: RecordedMessage, scheduler: Scheduler) -> None:
+        self._message = message
+        self._scheduler = scheduler
+
+    def arrived(self) -> None:
+        self._end(ARRIVED)
+
+    def lost(self) -> None:
+        self._end(CUT_OFF if self._scheduler.now > self._message.sent else LOST)
+
+    def _end(self, fate: str) -> None:
+        self._message.fate = fate
+        self._message.ended = self._scheduler.now
+
+
+class RunRecorder:
+    """Records one run; it is given to the `World`.
+
+    Args:
+        max_messages: how many copies of messages are kept.
+        max_details: how many states are kept in which only log indices have changed.
+        max_calls: how many calls are kept, besides those that contradict each other.
+        describe: returns the texts of a call and of its result, if it is no real append or read.
+    """
+
+    def __init__(
+        self,
+        *,
+        max_messages: int = MAX_MESSAGES,
+        max_details: int = MAX_DETAILS,
+        max_calls: int = MAX_CALLS,
+        describe: Callable[[RecordedAppend | RecordedRead], tuple[str, str]] | None = None,
+    ) -> None:
+        self._describe = describe or _describe_call
+        self._max_messages = max_messages
+        self._max_details = max_details
+        self._max_calls = max_calls
+        self._scheduler = Scheduler()
+        self._servers: Iterable[SimulatedServer] = ()
+        self._history = History()
+        self._seen: dict[NodeId, _ProcessState] = {}
+        self._last_active: list[NodeId] = []
+        self._latest: dict[NodeId, ServerSample] = {}
+        self._turning_points: list[ServerSample] = []
+        self._details: deque[ServerSample] = deque()
+        self._details_since = 0
+        self._messages: deque[RecordedMessage] = deque()
+        self._messages_since = 0
+        self._heartbeats: set[tuple[NodeId, int]] = set()
+        self._marks: list[RecordedFault] = []
+        self._failure: RecordedFailure | None = None
+        self._wrong: tuple[object, ...] = ()
+
+    # ------------------------------------------------------------------ called by the world
+
+    def begin(
+        self, scheduler: Scheduler, servers: Iterable[SimulatedServer], history: History
+    ) -> None:
+        """Sets what is recorded.
+
+        Args:
+            scheduler: virtual time.
+            servers: all servers that may ever run.
+            history: the calls of the clients.
+        """
+        self._scheduler = scheduler
+        self._servers = servers
+        self._history = history
+
+    def after_event(self) -> None:
+        """Records the new states of servers; called before `has_acted` is reset."""
+        active: list[NodeId] = []
+        for server in self._servers:
+            seen = _ProcessState(server.node, server.is_paused)
+            if server.has_acted or self._seen.get(server.id) != seen:
+                self._seen[server.id] = seen
+                self._note_state(server)
+                active.append(server.id)
+        if active:
+            self._last_active = active
+
+    def sent(
+        self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
+    ) -> MessageCopy:
+        """See `network.Watcher`."""
+        kind = _kind_of(message)
+        message_id = 0 if message is None else message.id
+        if kind == _HEARTBEAT:
+            self._heartbeats.add((sender, message_id))
+        elif kind == "AppendEntriesAnswer" and (to, message_id) in self._heartbeats:
+            kind = "HeartbeatAnswer"  # only its request distinguishes it from other answers
+        recorded = RecordedMessage(
+            kind=kind,
+            sender=sender,
+            to=to,
+            sent=self._scheduler.now,
+            id=message_id,
+            fields="" if message is None else _describe_message(message),
+            is_twin=is_twin,
+        )
+        self._messages.append(recorded)
+        if len(self._messages) > self._max_messages:
+            oldest = self._messages.popleft()
+            self._messages_since = oldest.sent + 1
+        return MessageCopy(recorded, self._scheduler)
+
+    def mark(self, what: str, nodes: Sequence[NodeId], until: int | None) -> None:
+        """Records a fault, or a command of the operator; see `RecordedFault`."""
+        self._marks.append(
+            RecordedFault(at=self._scheduler.now, until=until, what=what, nodes=tuple(nodes))
+        )
+
+    def failed(self, error: Exception) -> None:
+        """Records the error that ends the run."""
+        self.after_event()
+        text = str(error)
+        named = [
+            NodeId(int(number))
+            for numbers in re.findall(r"\bnodes? \(?(\d+)(?:,[^)]*\))?(?: and \(?(\d+))?", text)
+            for number in numbers
+            if number
+        ]
+        self._failure = RecordedFailure(
+            kind=type(error).__name__,
+            text=_shorten(text) or "an assertion does not hold",
+            at=self._scheduler.now,
+            nodes=tuple(dict.fromkeys(named or self._last_active)),
+        )
+        if isinstance(error, HistoryError):
+            self._failure = msgspec.structs.replace(self._failure, nodes=())
+            self._wrong = error.calls
+
+    # ------------------------------------------------------------------ the recording
+
+    def recording(self) -> Recording:
+        """Returns everything recorded so far."""
+        operations = self._history.operations
+        left_out = max(0, len(operations) - self._max_calls)
+        calls = [
+            self._call(operation)
+            for position, operation in enumerate(operations)
+            if position >= left_out or self._is_wrong(operation)
+        ]
+        return Recording(
+            ended=self._scheduler.now,
+            nodes=tuple(sorted(self._latest)),
+            states=[*self._turning_points, *self._details],
+            messages=list(self._messages),
+            marks=self._marks,
+            calls=calls,
+            failure=self._failure,
+            messages_since=self._messages_since,
+            details_since=self._details_since,
+            calls_since=operations[left_out - 1].begun + 1 if left_out else 0,
+        )
+
+    def _note_state(self, server: SimulatedServer) -> None:
+        before = self._latest.get(server.id)
+        if before is None and server.node is None and not server.why_down:
+            return  # it was never started
+        now = _state_of(server, self._scheduler.now)
+        if before is not None and msgspec.structs.replace(before, at=now.at) == now:
+            return
+        self._latest[server.id] = now
+        self._details.append(now)
+        if len(self._details) > self._max_details:
+            self._drop_detail()
+
+    def _drop_detail(self) -> None:
+        """Drops the oldest state if only log indices changed in it; otherwise archives it."""
+        oldest = self._details.popleft()
+        before = next(
+            (state for state in reversed(self._turning_points) if state.node == oldest.node), None
+        )
+        if before is None or _without_indices(before) != _without_indices(oldest):
+            self._turning_points.append(oldest)
+        else:
+            self._details_since = oldest.at + 1
+
+    def _is_wrong(self, operation: RecordedAppend | RecordedRead) -> bool:
+        return any(operation is wrong for wrong in self._wrong)
+
+    def _call(self, operation: RecordedAppend | RecordedRead) -> RecordedCall:
+        writer = operation.writer
+        name = writer.name.decode()
+        client, connection = (name, "") if writer.settles else name.rsplit("-", 1)
+        what, result = self._describe(operation)
+        if isinstance(operation, RecordedAppend):
+            outcome = operation.outcome
+        else:
+            outcome = "not answered" if operation.value is None else "answered"
+        return RecordedCall(
+            client=client,
+            connection=connection,
+            what=what,
+            begun=operation.begun,
+            ended=operation.ended,
+            outcome=outcome,
+            result=result,
+            is_wrong=self._is_wrong(operation),
+        )
+
+
+def _state_of(server: SimulatedServer, now: int) -> ServerSample:
+    if server.node is None:
+        return ServerSample(at=now, node=server.id, role="down", why=_shorten(server.why_down))
+    raft = server.node.raft
+    role = raft.role_name
+    if role == "follower" and not raft.configuration.is_voter(server.id):
+        is_member = raft.configuration.member(server.id) is not None
+        role = "learner" if is_member else "outsider"
+    return ServerSample(
+        at=now,
+        node=server.id,
+        role=role,
+        is_paused=server.is_paused,
+        term=raft.current_term,
+        leader=raft.leader or 0,
+        commit_index=raft.commit_index,
+        last_applied=server.node.state.last_applied,
+        durable_index=raft.durable_index,
+        log_start=raft.log_start.index,
+        last_index=raft.last_index,
+        last_term=raft.last_term,
+        snapshot_index=raft.snapshot.index,
+    )
+
+
+def _without_indices(state: ServerSample) -> tuple[object, ...]:
+    return state.role, state.why, state.is_paused, state.term, state.leader
+
+
+# ---------------------------------------------------------------------- texts
+
+
+def _describe_call(operation: RecordedAppend | RecordedRead) -> tuple[str, str]:
+    key = operation.key.decode()
+    if isinstance(operation, RecordedAppend):
+        result = "" if operation.length is None else f"length {operation.length}"
+        return f"append {_without_padding(operation.element)} to {key}", result
+    return f"read {key}", "" if operation.value is None else _describe_value(operation.value)
+
+
+def _describe_value(value: bytes) -> str:
+    """Returns the length of a value and its last elements."""
+    last = value.rsplit(b";", _SHOWN_ELEMENTS + 1)[1:]
+    end = _without_padding(b";".join(last))
+    return f"{len(value)} bytes" + (f", ending with {end}" if value else "")
+
+
+def _without_padding(element: bytes) -> str:
+    """Shortens the names of writers that are long on purpose."""
+    return re.sub("x{10,}", "x…", element.decode())
+
+
+def _shorten(text: str) -> str:
+    if len(text) <= MAX_TEXT:
+        return text
+    half = MAX_TEXT // 2
+    return f"{text[:half]} … {len(text) - MAX_TEXT} characters … {text[-half:]}"
+
+
+def _kind_of(message: PeerMessage | None) -> str:
+    """Returns the name of a message's type; None stands for a hello."""
+    match message:
+        case None:
+            return "Hello"
+        case AppendEntries(entries=()):
+            return _HEARTBEAT
+        case _:
+            return type(message).__name__
+
+
+def _describe_message(message: PeerMessage) -> str:
+    """Returns all fields of a message but its id, in one line."""
+    return f"term {message.term}, {_describe_fields(message)}".removesuffix(", ")
+
+
+def _describe_fields(message: PeerMessage) -> str:
+    match message:
+        case PreVote() | RequestVote():
+            is_transfer = isinstance(message, RequestVote) and message.is_transfer
+            reason = ", as its leader has asked it to" if is_transfer else ""
+            return f"last entry {message.last_log_index} of term {message.last_log_term}{reason}"
+        case PreVoteAnswer(vote_granted=granted) | RequestVoteAnswer(vote_granted=granted):
+            return "vote granted" if granted else "vote refused"
+        case AppendEntries():
+            previous = f"after entry {message.prev_log_index} of term {message.prev_log_term}"
+            return f"{_describe_entries(message)} {previous}, commit index {message.leader_commit}"
+        case AppendEntriesAnswer(success=True):
+            return f"success up to entry {message.match_index}"
+        case AppendEntriesAnswer():
+            term = f", where it has term {message.conflict_term}" * (message.conflict_term > 0)
+            return f"conflict, continue from entry {message.conflict_index}{term}"
+        case SnapshotNeeded(index=index):
+            return f"needs a snapshot of entry {index} or a later one"
+        case InstallSnapshot(snapshot=snapshot, offset=offset):
+            piece = f"bytes {offset} to {offset + len(message.data)} of {message.size}"
+            return f"snapshot of entry {snapshot.index} of term {snapshot.term}, {piece}"
+        case InstallSnapshotAnswer(next_offset=offset):
+            return f"has {offset} bytes"
+        case ReadIndexAnswer(read_index=index):
+            return "no read index" if index is None else f"read index {index}"
+        case Forward(data=data):
+            return f"{len(data)} bytes of proposals"
+        case ForwardAnswer(data=data):
+            return "does not lead" if data is None else f"{len(data)} bytes of answers"
+        case _:  # ReadIndex, ReplicaReport, TimeoutNow
+            return ""
+
+
+def _describe_entries(message: AppendEntries) -> str:
+    if not message.entries:
+        return "no entries"
+    first, last = message.entries[0], message.entries[-1]
+    if first is last:
+        return f"entry {first.index} of term {first.term}"
+    terms = f"terms {first.term} to {last.term}"
+    term = f"term {first.term}" if first.term == last.term else terms
+    return f"entries {first.index} to {last.index} of {term}"

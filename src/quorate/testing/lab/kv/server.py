@@ -28,9 +28,8 @@ from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls
 from quorate.testing.lab.environment.persister import Persister
 from quorate.testing.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
-from quorate.testing.simulator.machines.clock import ServerClock
-from quorate.testing.simulator.machines.disk_jobs import SendChunk
-from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.driver import MemoryDriver, SendChunk
+from quorate.testing.simulator.machines.scheduler import ServerClock
 from quorate.testing.simulator.machines.tasks import Future, Tasks
 
 PLAIN_CLIENT_SETTINGS = Settings(

@@ -5,13 +5,15 @@ So the final value of a key shows which appends took effect, how often and in wh
 append has a position in the value, and each read saw the value up to a position. A history is
 linearizable if and only if these positions never contradict the times at which the calls began and
 ended. Many events share one virtual microsecond, so the order of the records decides.
+
+Workloads with other data have checks of their own, which share `NumberedWrite`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from quorate.testing.simulator.errors import HistoryError
+from quorate.testing.simulator.violations import HistoryError
 
 
 class Writer(msgspec.Struct, frozen=True):
@@ -327,3 +329,36 @@ def _describe(operation: RecordedAppend | RecordedRead) -> str:
             return f"the append of {element!r}"
         case RecordedRead(writer=writer):
             return f"a read by {writer.name!r}"
+
+
+NEVER = 2**63
+"""The end of a call that has no reply."""
+
+
+class NumberedWrite(msgspec.Struct, eq=False):
+    """One write. Without a reply it may take effect at any later time, or never.
+
+    Attributes:
+        number: rises with `begun`.
+        begun: when it was sent.
+        ended: when it was first known to have taken effect.
+        is_refused: whether it is known to have no effect.
+    """
+
+    number: int
+    begun: int
+    ended: int = NEVER
+    is_refused: bool = False
+
+
+def find_overtaken(
+    writes: Iterable[NumberedWrite],
+) -> tuple[NumberedWrite, NumberedWrite] | None:
+    """Returns a write that had ended before one ahead of it began, and that one; None if none."""
+    latest = None
+    for write in writes:
+        if latest is not None and write.ended <= latest.begun:
+            return write, latest
+        if latest is None or write.begun > latest.begun:
+            latest = write
+    return None

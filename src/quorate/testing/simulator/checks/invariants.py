@@ -4,6 +4,11 @@ These are the properties of Figure 3 of the Raft paper, as far as they can be se
 besides: a committed entry is on the disks of a majority of the voters, members change one at a
 time, snapshots cover only committed entries, and servers that have applied the same entries have
 equal states.
+
+"It is safe for each server to use the latest configuration in its log only because any majority of
+the old and any majority of the new overlap" (dissertation §4.1): so configurations that are
+committed one after the other differ by at most one voter. A voter that has lost its data is another
+voter.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,10 +23,9 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
-from quorate.testing.simulator.checks.configurations import CommittedConfigurations
-from quorate.testing.simulator.errors import InvariantError
-from quorate.testing.simulator.machines.checked_driver import AppliedState
 from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.machines.server_disk import AppliedState
+from quorate.testing.simulator.violations import InvariantError
 
 _SAMPLED = 32
 """After each entry whose index is a multiple of this, the states of servers are compared."""
@@ -328,3 +332,50 @@ class Invariants:
             return False
         record = server.disk.record_of(member.data_id or self._founders[server.id])
         return record is not None and record.holds(index, term)
+
+
+class CommittedConfigurations:
+    """All configurations that were committed, from the one that the cluster was started with."""
+
+    def __init__(self, first: Configuration) -> None:
+        self._known = [(0, first)]
+
+    @property
+    def latest(self) -> Configuration:
+        return self._known[-1][1]
+
+    @property
+    def latest_index(self) -> int:
+        """The index of the entry with the latest configuration."""
+        return self._known[-1][0]
+
+    @property
+    def changes(self) -> int:
+        """How many were committed after the first."""
+        return len(self._known) - 1
+
+    def at(self, index: int) -> Configuration:
+        """Returns the configuration in force as of a committed entry."""
+        return next(known for at, known in reversed(self._known) if at <= index)
+
+    def add(self, index: int, configuration: Configuration) -> None:
+        """Adds the next committed configuration, with the index of its entry.
+
+        Raises:
+            InvariantError: it is no valid successor of the previous configuration.
+        """
+        before = self.latest
+        changed = set(before.voter_ids) ^ set(configuration.voter_ids)
+        if len(changed) > 1 or not configuration.voters:
+            raise InvariantError(
+                f"the configuration of entry {index} has the voters {configuration.voter_ids}, the "
+                f"one before it {before.voter_ids}: more than one voter has changed"
+            )
+        for member in configuration.voters:
+            other = before.member(member.id)
+            if other is not None and other.data_id not in ("", member.data_id):
+                raise InvariantError(
+                    f"the configuration of entry {index} has the voter {member}, the one before "
+                    f"it {other}: its data has changed without its being removed"
+                )
+        self._known.append((index, configuration))

@@ -11,11 +11,11 @@ from typing import Final
 from quorate.node.node import Node
 from quorate.node.serving.watch import ELECTION_TIMEOUTS
 from quorate.node.settings import NodeSettings
-from quorate.testing.simulator.checks.configurations import CommittedConfigurations
-from quorate.testing.simulator.errors import InvariantError
+from quorate.testing.simulator.checks.invariants import CommittedConfigurations
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.violations import InvariantError
 
 _PERIOD_US: Final = 50_000
 _SLACK_US: Final = 400_000

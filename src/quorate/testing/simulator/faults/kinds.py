@@ -1,6 +1,7 @@
 """Every kind of fault in a simulated run: what it does, to which servers, and for how long.
 
-`schedule` decides when faults happen, and of which kinds.
+Files are damaged only where their server is able to notice it. `schedule` decides when faults
+happen, and of which kinds.
 """
 
 import random
@@ -8,12 +9,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from quorate.raft.configuration import NodeId
-from quorate.testing.simulator.faults import damage
 from quorate.testing.simulator.faults.ambushes import Inject, LeaderAmbush, SnapshotAmbush
 from quorate.testing.simulator.machines.network import Link, Network, links_between
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.workloads.clients import LARGEST_VALUE_BYTES, Client
+from quorate.testing.simulator.workloads.appends import LARGEST_VALUE_BYTES, Client
 
 _STARVATION_US = 4_000_000
 """A follower starves for this time, which covers a command timeout, and many election timeouts."""
@@ -380,7 +380,7 @@ class FaultKinds:
         return self._damage_snapshot(self._draw_server(), restarts=self._rng.random() < 0.5)
 
     def _damage_snapshot(self, server: SimulatedServer, *, restarts: bool) -> bool:
-        if not self._can_spare(server) or not damage.damage_snapshot(server, restarts=restarts):
+        if not self._can_spare(server) or not _damage_snapshot_file(server, restarts=restarts):
             return False
         self._report("snapshot damaged", server)
         return True
@@ -388,7 +388,7 @@ class FaultKinds:
     def damage_log(self) -> bool:
         """Changes a byte of a log; the server loses its disk and has to be added again."""
         server = self._draw_server()
-        if not self._can_spare(server) or not damage.damage_log(server):
+        if not self._can_spare(server) or not damage_log(server):
             return False
         self._report("log damaged", server)
         server.happened["disks lost"] += 1
@@ -469,3 +469,44 @@ Kind = Callable[[FaultKinds], bool]
 def name_of(kind: Kind) -> str:
     """Returns the name of a kind of fault."""
     return kind.__name__.replace("_", " ")
+
+
+def _damage_snapshot_file(server: SimulatedServer, *, restarts: bool) -> bool:
+    """Changes a byte of a server's snapshot.
+
+    Args:
+        server: the server to damage.
+        restarts: the server is killed, so that it notices the damage when it starts; otherwise
+            it notices it when it sends the snapshot.
+
+    Returns:
+        False if nothing was changed, because it has no snapshot, or more than one.
+    """
+    if server.node is None or not server.disk.has_one_snapshot:
+        return False
+    status = server.node.status()
+    if status.snapshot_taking or status.snapshot_receiving or status.snapshot_restoring:
+        return False
+    if restarts:
+        server.kill(power=False)
+        server.why_down = "killed, and its snapshot is damaged"
+    elif server.disk.record.snapshot is None:
+        return False  # the file is one that the server does not use
+    server.disk.damage_snapshot(is_noticed=restarts)
+    return True
+
+
+def damage_log(server: SimulatedServer) -> bool:
+    """Changes a byte of a server's log. The server has to notice it, and gets an empty disk.
+
+    Returns:
+        False if nothing was changed, because the log has only its newest write.
+    """
+    damage = server.disk.draw_damage_to_log()
+    if damage is None:
+        return False
+    server.kill(power=False)
+    server.disk.damage_log(*damage)
+    server.happened["damaged logs noticed"] += 1
+    server.lose_disk()
+    return True

@@ -18,9 +18,8 @@ from quorate.testing.simulator.faults.kinds import FaultKinds, Kind, Notify, nam
 from quorate.testing.simulator.machines.network import Network, links_between
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.run import RunOptions
-from quorate.testing.simulator.settings import PERFECT
-from quorate.testing.simulator.workloads.clients import Client
+from quorate.testing.simulator.settings import PERFECT, RunOptions
+from quorate.testing.simulator.workloads.appends import Client
 
 _STALL_US = 3_000_000
 """How long the disks of slow servers stall in `disable`."""

@@ -14,11 +14,11 @@ from functools import partial
 
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.unix_time import UnixTimeCheck
 from quorate.testing.simulator.cluster import address_of
+from quorate.testing.simulator.machines.network import ClientStream, Dial
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import ClientStream, Dial
+from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
 from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
 from quorate.wire.resp_limits import ReplyLimits

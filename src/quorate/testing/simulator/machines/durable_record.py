@@ -28,7 +28,7 @@ from quorate.raft.messages import (
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
-from quorate.testing.simulator.errors import InvariantError
+from quorate.testing.simulator.violations import InvariantError
 
 
 class _DurableLog:

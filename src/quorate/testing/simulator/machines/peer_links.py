@@ -31,9 +31,9 @@ from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.network import Network
 from quorate.testing.simulator.machines.process import Process
+from quorate.testing.simulator.machines.scheduler import ServerClock
 from quorate.wire.peer_hello import (
     Hello,
     PeerRefusal,

@@ -1,16 +1,74 @@
-"""A queue of actions by time, in virtual or real time, and the fingerprint of what they did.
+"""Simulated time: a queue of actions by time, and the clock that each server sees.
 
-In virtual time, the clock jumps to the next action that is due. In real time, actions run when the
-machine's clock says so (`time_source`).
+In virtual time, the scheduler jumps to the next action that is due. In real time, which the lab
+offers, it waits for the machine's clock. Code on a scheduler cannot tell the difference, and
+`RealTime` is the only part of the simulator that reads a clock.
+
+A server's clock starts anywhere, runs too fast or too slow, jumps ahead or stands still. It never
+goes back, because it models a monotonic clock (Linux's stands still while the machine is
+suspended). Clocks that disagree show whether safety depends on them: a leader with a slow clock
+still believes that it leads long after the others have elected another.
 """
 
 import heapq
+import time
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from quorate.codec import crc32c
-from quorate.testing.simulator.errors import LivenessError
-from quorate.testing.simulator.machines.time_source import TimeSource, VirtualTime
+from quorate.testing.simulator.violations import LivenessError
+
+
+class TimeSource(Protocol):
+    """Decides how long a wait takes."""
+
+    def wait_until(self, due: int) -> int:
+        """Returns the present time in microseconds, once it is `due` or later."""
+        ...
+
+
+class VirtualTime:
+    """Time jumps to whatever is due next."""
+
+    def wait_until(self, due: int) -> int:
+        return due
+
+
+_CHECK_NS: Final = 1_000_000
+"""How often a `RealTime` reads how much processor time it has used: that takes a system call."""
+
+
+class RealTime:
+    """Waits take real time, and work takes the processor time that it needs.
+
+    The clock stops while other programs have the processor. All servers of a test share one thread,
+    so such a pause would hit all of them at once, and time-outs would expire in a healthy cluster.
+    """
+
+    def __init__(self) -> None:
+        self._now = 0
+        self._restart_at(0)
+
+    def wait_until(self, due: int) -> int:
+        passed_ns = time.monotonic_ns() - self._checked_at_ns  # noqa: TID251 - real time
+        if passed_ns > _CHECK_NS:
+            worked_ns = time.thread_time_ns() - self._worked_ns
+            self._restart_at(self._begin_ns + min(passed_ns, worked_ns))
+            passed_ns = 0
+        # Time since the last check counts as work until the next one corrects it. `max`, because
+        # time must not go back then.
+        self._now = max(self._now, (self._begin_ns + passed_ns) // 1_000)
+        if self._now < due:
+            time.sleep((due - self._now) / 1_000_000)
+            self._now = due
+            self._restart_at(due * 1_000)
+        return self._now
+
+    def _restart_at(self, begin_ns: int) -> None:
+        self._begin_ns = begin_ns
+        self._checked_at_ns = time.monotonic_ns()  # noqa: TID251 - real time
+        self._worked_ns = time.thread_time_ns()
+
 
 MAX_AT_ONCE: Final = 100_000
 """More actions than this at one time count as an endless loop."""
@@ -93,3 +151,63 @@ class Trace:
         """Adds some data and the present time. Does nothing in real time, where all runs differ."""
         if self._scheduler.is_virtual:
             self.checksum = crc32c.extend(self.checksum, b"%d %b" % (self._scheduler.now, data))
+
+
+FIRST_UNIX_MS: Final = 1_700_000_000_000
+"""The true Unix time when a run begins."""
+
+_PERMILLE: Final = 1000
+
+
+class ServerClock:
+    """Converts between virtual time and local time, both in microseconds.
+
+    Args:
+        scheduler: virtual time.
+        start: the local time now.
+        rate_permille: how many local microseconds pass in 1,000 virtual ones.
+
+    Attributes:
+        unix_error_ms: how far the server's wall clock is ahead.
+    """
+
+    def __init__(
+        self, scheduler: Scheduler, *, start: int = 0, rate_permille: int = _PERMILLE
+    ) -> None:
+        self.unix_error_ms = 0
+        self._scheduler = scheduler
+        self._rate_permille = rate_permille
+        self._virtual_base = scheduler.now
+        self._local_base = start
+
+    @property
+    def now(self) -> int:
+        """The local time."""
+        elapsed = self._scheduler.now - self._virtual_base
+        if elapsed <= 0:
+            return self._local_base
+        return self._local_base + elapsed * self._rate_permille // _PERMILLE
+
+    @property
+    def unix_ms(self) -> int:
+        """What the server's wall clock shows."""
+        return FIRST_UNIX_MS + self._scheduler.now // 1000 + self.unix_error_ms
+
+    def virtual_time(self, local: int) -> int:
+        """Returns the first virtual time at which the clock shows `local`, if it does not jump."""
+        wait = (local - self._local_base) * _PERMILLE
+        return self._virtual_base - (-wait // self._rate_permille)
+
+    def jump(self, duration_us: int) -> None:
+        self._local_base += duration_us
+
+    def stop_for(self, duration_us: int) -> None:
+        """Stops the clock for a while; it then continues from the time at which it stopped."""
+        self._local_base = self.now
+        self._virtual_base = max(self._virtual_base, self._scheduler.now + duration_us)
+
+    def correct_rate(self) -> None:
+        """Runs at the right rate from now on, or from when it no longer stands still."""
+        self._local_base = self.now
+        self._virtual_base = max(self._virtual_base, self._scheduler.now)
+        self._rate_permille = _PERMILLE

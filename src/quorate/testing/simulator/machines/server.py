@@ -23,16 +23,18 @@ from quorate.raft.server_state import ServerState
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.storage.errors import StorageError
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.checked_driver import AppliedState, CheckedDriver
-from quorate.testing.simulator.machines.clock import ServerClock
 from quorate.testing.simulator.machines.driver import MemoryDriver
 from quorate.testing.simulator.machines.memory_disk import StoppedError
-from quorate.testing.simulator.machines.network import Network
+from quorate.testing.simulator.machines.network import ClientStream, Network
 from quorate.testing.simulator.machines.peer_links import SimulatedLinks
 from quorate.testing.simulator.machines.process import Process, ProcessFailure
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.server_disk import CLUSTER_ID, ServerDisk
-from quorate.testing.simulator.machines.stream import ClientStream
+from quorate.testing.simulator.machines.scheduler import Scheduler, ServerClock
+from quorate.testing.simulator.machines.server_disk import (
+    CLUSTER_ID,
+    AppliedState,
+    CheckedDriver,
+    ServerDisk,
+)
 from quorate.testing.simulator.machines.timing import DrawnSlices, DrawnTiming, Timing
 from quorate.testing.simulator.settings import ServerSettings
 from quorate.wire.announcement import FEATURES

@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Generic, TypeVar
 
-from quorate.testing.simulator.errors import LivenessError
 from quorate.testing.simulator.machines.scheduler import MAX_AT_ONCE, Scheduler
+from quorate.testing.simulator.violations import LivenessError
 
 T = TypeVar("T")
 

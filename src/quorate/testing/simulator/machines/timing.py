@@ -12,10 +12,9 @@ from typing import Protocol
 
 from quorate.raft.messages import PeerMessage
 from quorate.server.postponer import Postponer
-from quorate.testing.simulator.machines.clock import ServerClock
-from quorate.testing.simulator.machines.disk_jobs import WriteChunk, WritePart
-from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.driver import MemoryDriver, WriteChunk, WritePart
 from quorate.testing.simulator.machines.process import Process
+from quorate.testing.simulator.machines.scheduler import ServerClock
 
 _BATCHING = 0.1
 """The chance that a turn leaves clients' commands to the next turn, to batch them."""

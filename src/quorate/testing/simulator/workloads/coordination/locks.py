@@ -1,8 +1,13 @@
-"""Contenders for a lock, a semaphore and an election, and the observers of that election."""
+"""Contenders for a lock, a semaphore and an election, and the observers of that election.
 
+The checks know nothing of a lock's keys, only what these clients have seen. Recorded times are
+virtual times, not those of a client's clock. A semaphore is a lock with more places.
+"""
+
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from itertools import count
+from itertools import count, permutations
 
 import msgspec
 
@@ -11,6 +16,7 @@ from quorate.client.core.clerk.transactions import TransactionRun
 from quorate.client.core.coordination.contender import Contender, ContenderState, LockTerms
 from quorate.client.core.coordination.keeper import (
     Acquired,
+    LeaseKeeper,
     LeaseLost,
     LockCall,
     LockEvent,
@@ -29,30 +35,190 @@ from quorate.client.core.coordination.scripts import (
 from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError, OutOfMemoryError
 from quorate.kv.query import read
 from quorate.node.node import Node
-from quorate.testing.simulator.checks.lock_history import LockHistory, RecordedClaim
-from quorate.testing.simulator.checks.numbered_write import NumberedWrite
-from quorate.testing.simulator.errors import HistoryError
-from quorate.testing.simulator.workloads.coordination.clerk import (
-    CrashingClient,
-    SimulatedClerk,
-    WatchingClient,
-)
-from quorate.testing.simulator.workloads.coordination.keeper_driver import (
-    LockResult,
-    SimulatedKeeper,
-)
-from quorate.testing.simulator.workloads.coordination.surroundings import (
+from quorate.testing.simulator.checks.history import NEVER, NumberedWrite
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.coordination.base import (
     PAUSE_US,
     CoordinationRun,
+    CrashingClient,
     Program,
+    SimulatedClerk,
+    WatchingClient,
     call,
-    numbers_in,
-)
-from quorate.testing.simulator.workloads.coordination.transactions import (
     check_requirements,
     commit,
+    numbers_in,
     push_number,
 )
+
+
+class RecordedClaim(msgspec.Struct, eq=False):
+    """One attempt to acquire the lock, up to its release.
+
+    Attributes:
+        name: unique; in an election, the value of the leader.
+        begun: when the attempt began.
+        queued: when the contender learnt of its last arrival in the queue.
+        granted: when it learnt that it holds the lock.
+        token: the token that it got then.
+        released: when its release was acknowledged.
+    """
+
+    name: str
+    begun: int
+    queued: int = NEVER
+    granted: int = NEVER
+    token: int = 0
+    released: int = NEVER
+
+
+class LockHistory:
+    """The claims on one lock, and the writes that required it.
+
+    Args:
+        name: names the lock in errors.
+        places: how many may hold it at a time.
+    """
+
+    def __init__(self, name: str, places: int) -> None:
+        self.name = name
+        self.places = places
+        self._granted: list[RecordedClaim] = []
+        self._believers: dict[RecordedClaim, Callable[[], bool]] = {}
+        self._writes: dict[int, tuple[NumberedWrite, RecordedClaim]] = {}
+        self._leaders: dict[int, str] = {}
+
+    @property
+    def tokens(self) -> list[int]:
+        return [claim.token for claim in self._granted]
+
+    def grant(self, claim: RecordedClaim, is_held: Callable[[], bool]) -> None:
+        """Records a claim with its token. `is_held` asks its holder, even a paused or dead one."""
+        self._granted.append(claim)
+        self._believers[claim] = is_held
+        self.observe(claim.name, claim.token)
+
+    def observe(self, name: str, token: int) -> None:
+        """Records that a holder or an observer was told that a claim has a token."""
+        if (other := self._leaders.setdefault(token, name)) != name:
+            raise HistoryError(f"{self.name}: {other} and {name} have one token, {token}")
+
+    def add_write(self, write: NumberedWrite, claim: RecordedClaim) -> None:
+        self._writes[write.number] = write, claim
+
+    def believers(self) -> list[str]:
+        """Returns the claims that their contenders consider held at this instant."""
+        return [claim.name for claim, is_held in self._believers.items() if is_held()]
+
+    def check(self, journal: list[int]) -> None:
+        """Checks tokens, order and writes, or raises `HistoryError`.
+
+        Args:
+            journal: the numbers of the writes that have committed, in their order.
+        """
+        for first, second in permutations(self._granted, 2):
+            if first.granted <= second.begun and first.token >= second.token:
+                raise HistoryError(f"{self.name}: the token does not grow from {first} to {second}")
+            if first.queued <= second.begun and first.token >= second.token:
+                raise HistoryError(f"{self.name}: {first} was overtaken by {second}")
+        times = Counter(journal)
+        for number, (write, claim) in self._writes.items():
+            if not int(write.ended < NEVER) <= times[number] <= int(not write.is_refused):
+                raise HistoryError(f"{self.name}: {write} has committed {times[number]} times")
+            if times[number] and self._lost_at(claim) <= write.begun:
+                raise HistoryError(f"{self.name}: {write} has committed with a lost lock: {claim}")
+        self._check_overlap([self._writes[number][1] for number in journal])
+
+    def _lost_at(self, claim: RecordedClaim) -> int:
+        """Returns a time at which a claim had certainly lost the lock."""
+        later = [each.granted for each in self._granted if each.token > claim.token]
+        return min([claim.released, *later]) if self.places == 1 else claim.released
+
+    def _check_overlap(self, writers: list[RecordedClaim]) -> None:
+        """A claim has held the lock from its first committed write to its last."""
+        last_write = {claim: place for place, claim in enumerate(writers)}
+        holders: list[RecordedClaim] = []
+        for place, claim in enumerate(writers):
+            holders = [each for each in holders if each is not claim and last_write[each] > place]
+            holders.append(claim)
+            if len(holders) > self.places:
+                raise HistoryError(f"{self.name}: one of {holders} has written with a lost lock")
+
+
+LockResult = Standing | int | ClerkError
+
+
+class SimulatedKeeper:
+    """Makes the keeper's calls, and keeps its subscription and its timer.
+
+    Args:
+        client_id: the unique name of the process.
+        clerk: makes the calls.
+        on_event: receives each event of a contender.
+        on_result: sees each result before the keeper does.
+    """
+
+    def __init__(
+        self,
+        client_id: bytes,
+        clerk: SimulatedClerk,
+        *,
+        on_event: Callable[[LockEvent], None],
+        on_result: Callable[[LockCall, LockResult], None],
+    ) -> None:
+        self._keeper = LeaseKeeper(client_id)
+        self._clerk = clerk
+        self._process = clerk.process
+        self._on_event = on_event
+        self._on_result = on_result
+        self._alarm: int | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        return self._keeper.is_idle
+
+    def acquire(self, contender: Contender, timeout_us: int | None) -> None:
+        self._keeper.acquire(contender, self._process.now, timeout_us)
+        self._turn()
+
+    def release(self, contender: Contender) -> None:
+        self._keeper.release(contender, self._process.now)
+        self._turn()
+
+    def _turn(self) -> None:
+        ready = self._keeper.take_ready()
+        for event in ready.events:
+            self._on_event(event)
+        for each in ready.calls:
+            self._clerk.call(each.operation, each.deadline, partial(self._answered, each))
+        if ready.subscribe:
+            self._clerk.subscribe(self._keeper.channel, self._receive)
+        due = self._keeper.deadline()
+        if due is not None and (self._alarm is None or due < self._alarm):
+            self._alarm = due
+            self._process.at(due, partial(self._wake, due))
+
+    def _wake(self, alarm: int) -> None:
+        if alarm == self._alarm:
+            self._alarm = None
+            self._keeper.wake(self._process.now)
+            self._turn()
+
+    def _answered(self, call: LockCall, result: LockResult) -> None:
+        self._on_result(call, result)
+        self._keeper.answered(call, result, self._process.now)
+        self._turn()
+
+    def _receive(self, item: object) -> None:
+        match item:
+            case [b"message", _, bytes(message)]:
+                self._keeper.notified(message, self._process.now)
+            case ClerkError():
+                self._keeper.subscription_failed(item, self._process.now)
+            case _:  # the confirmation, or a gap
+                self._keeper.subscribed(self._process.now)
+        self._turn()
+
 
 _PLACES = {"lock": 1, "semaphore": 2, "election": 1}
 _TTLS_US = (300_000, 300_000, 1_000_000)

@@ -4,10 +4,14 @@ from collections import deque
 from functools import partial
 from typing import NamedTuple
 
-from quorate.testing.simulator.errors import HistoryError
-from quorate.testing.simulator.workloads.queues.calls import RECONNECTS, DrawnCall, QueueRun
-from quorate.testing.simulator.workloads.queues.listener import ListeningClient
-from quorate.testing.simulator.workloads.scripted_client import Script
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.base import Script
+from quorate.testing.simulator.workloads.queues.base import (
+    RECONNECTS,
+    DrawnCall,
+    ListeningClient,
+    QueueRun,
+)
 from quorate.wire.resp_client import PushReply, ReceivedReply
 
 CACHED_KEYS = 60

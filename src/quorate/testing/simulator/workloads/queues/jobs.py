@@ -1,29 +1,126 @@
 """Queues of jobs, and the plain clients that wait for them and often leave before the reply.
 
+Each job has to be taken once, and in order. A job counts as taken when a node has written it to a
+connection, even if that connection then breaks. Any other missing job needs a pop with `may_lose`,
+and one such pop explains one job.
+
 A client cannot tell whether a missing job is its fault or the node's. So the simulator looks at the
 node's end of the connection: at the replies that the node writes, and at whether it had a write
 in flight for this connection when its process ended. A loss that the node reports is explained too.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
+import msgspec
+
 from quorate.kv.query import Query, read
 from quorate.protocol.replies import Reply, Shaped
-from quorate.testing.simulator.checks.job_history import JobHistory, RecordedPop
+from quorate.testing.simulator.checks.history import NEVER, NumberedWrite
 from quorate.testing.simulator.machines.driver import MemoryDriver
+from quorate.testing.simulator.machines.network import ClientStream
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.machines.stream import ClientStream
-from quorate.testing.simulator.workloads.queues.calls import (
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.queues.base import (
     PAUSE_US,
     RECONNECTS,
     DrawnCall,
+    ListeningClient,
     QueueRun,
     error_code,
 )
-from quorate.testing.simulator.workloads.queues.listener import ListeningClient
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
+
+
+class RecordedPop(msgspec.Struct, eq=False):
+    """One blocking call that takes at most one job.
+
+    Attributes:
+        begun: when it was sent.
+        ended: when it was answered, or when nothing was left to do for it.
+        job: the job in its reply.
+        is_abandoned: whether it may have taken a job and put it back.
+        may_lose: whether it may have taken a job that is gone.
+    """
+
+    begun: int
+    ended: int = NEVER
+    job: int | None = None
+    is_abandoned: bool = False
+    may_lose: bool = False
+
+
+class JobHistory:
+    """The calls on one queue.
+
+    Attributes:
+        pushes: by job.
+    """
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.pushes: dict[int, NumberedWrite] = {}
+        self.pops: list[RecordedPop] = []
+
+    def check_popped(self, left: list[int]) -> int:
+        """Checks a queue whose pops remove their jobs; returns how many jobs are missing.
+
+        Args:
+            left: the jobs that are still in the queue, the next one first.
+        """
+        taken = [pop for pop in self.pops if pop.job is not None]
+        taken += [RecordedPop(NEVER + place, NEVER + place, job) for place, job in enumerate(left)]
+        return self._check(taken, explained=sum(pop.may_lose for pop in self.pops))
+
+    def check_moved(self, jobs: list[int]) -> None:
+        """Checks a queue whose pops move their jobs to another list. Nothing excuses a loss.
+
+        Args:
+            jobs: the jobs of that list, and then those that are still in the queue.
+        """
+        answered = [pop.job for pop in self.pops if pop.job is not None]
+        self._check_unique(answered)
+        if absent := set(answered).difference(jobs):
+            raise HistoryError(f"{self.key}: jobs {sorted(absent)} were moved, and are gone")
+        self.pops.clear()
+        self.check_popped(jobs)
+
+    def _check(self, taken: list[RecordedPop], *, explained: int) -> int:
+        pops = {pop.job: pop for pop in taken if pop.job is not None}
+        self._check_unique([pop.job for pop in taken if pop.job is not None])
+        for job in pops:
+            if job not in self.pushes or self.pushes[job].is_refused:
+                raise HistoryError(f"{self.key}: job {job} was never pushed")
+        missing = [job for job, push in self.pushes.items() if push.ended < NEVER]
+        missing = [job for job in missing if job not in pops]
+        if len(missing) > explained:
+            raise HistoryError(
+                f"{self.key}: jobs {missing} are lost, and calls in flight explain {explained}"
+            )
+        self._check_order(pops)
+        return len(missing)
+
+    def _check_unique(self, jobs: list[int]) -> None:
+        for job, times in Counter(jobs).items():
+            if times > 1:
+                raise HistoryError(f"{self.key}: job {job} was taken {times} times")
+
+    def _check_order(self, pops: dict[int, RecordedPop]) -> None:
+        """A job may be overtaken only if an abandoned pop may have held it for a while."""
+        abandoned = [pop for pop in self.pops if pop.is_abandoned]
+        for first, first_pop in pops.items():
+            push = self.pushes[first]
+            for second, pop in pops.items():
+                is_overtaken = (
+                    push.ended <= self.pushes[second].begun and pop.ended <= first_pop.begun
+                )
+                if is_overtaken and not any(
+                    each.begun <= pop.ended and push.begun <= each.ended for each in abandoned
+                ):
+                    raise HistoryError(f"{self.key}: job {first} was overtaken by job {second}")
+
 
 _TIMEOUTS_S = ("0", "0", "0.001", "0.03", "0.3")
 _LEAVES = (0.0, 0.2, 0.5)

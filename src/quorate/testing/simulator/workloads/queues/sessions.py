@@ -19,20 +19,23 @@ from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.pipelines.steps import OpenLink, StepResult, Steps
 from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberState, SubscriberSteps
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.job_history import RecordedPop
-from quorate.testing.simulator.checks.message_history import RecordedSubscription
-from quorate.testing.simulator.checks.numbered_write import NEVER
-from quorate.testing.simulator.errors import HistoryError
-from quorate.testing.simulator.workloads.queues.calls import (
+from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.client_drivers import RedisLink
+from quorate.testing.simulator.workloads.queues.base import (
     PAUSE_US,
     DrawnCall,
     QueueRun,
     error_code,
 )
-from quorate.testing.simulator.workloads.queues.jobs import SESSION_QUEUE, JobQueue, JobQueues
-from quorate.testing.simulator.workloads.queues.messages import Messages
+from quorate.testing.simulator.workloads.queues.jobs import (
+    SESSION_QUEUE,
+    JobQueue,
+    JobQueues,
+    RecordedPop,
+)
+from quorate.testing.simulator.workloads.queues.messages import Messages, RecordedSubscription
 from quorate.testing.simulator.workloads.queues.streams import CREATE_GROUP, Streams
-from quorate.testing.simulator.workloads.redis_link import RedisLink
 
 _CANCELLATIONS = (0.0, 0.3)
 """The share of pops that the program cancels if they take long; each client draws one."""

@@ -1,0 +1,175 @@
+"""What has to be true of a cluster that has healed.
+
+1. All members run, have synced and applied the same short log, and report no finding. Each
+   `describe_` function returns what is still missing, or "" if nothing is.
+2. An idle node holds little besides its state, log and sessions. Replies, tickets or waiting calls
+   would be a leak, so all objects that can be reached from the node are counted.
+"""
+
+import gc
+from collections import deque
+from collections.abc import Iterable
+from itertools import starmap
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
+
+from quorate.kv.table.definition import Definition
+from quorate.node.findings.catalogue import findings_of
+from quorate.node.findings.cluster import CLUSTER
+from quorate.node.findings.disk import DISK
+from quorate.node.node import Node
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
+from quorate.replica.settings import NEVER
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.violations import InvariantError
+
+_HEALED = {finding.name for finding in (*CLUSTER.findings, *DISK.findings)}
+_MIN_RAFT_STATE = 256
+"""Term, vote and an entry without data take fewer bytes than this."""
+
+
+class CatchingUp:
+    """The time that members spend on old entries, which does not count as time of healing.
+
+    The slowest settings send one entry in each message and pause in each. So an entry may take a
+    sync and a slice, but only once on each member.
+
+    Args:
+        committed: the last of the old entries.
+        sync_us: the longest usual time of a sync.
+
+    Attributes:
+        time_us: that time so far.
+    """
+
+    def __init__(self, committed: int, sync_us: int) -> None:
+        self.time_us = 0
+        self._committed = committed
+        self._sync_us = sync_us
+        self._reached: dict[NodeId, int] = {}
+        self._observed_at = 0
+
+    def observe(self, members: Iterable[SimulatedServer], waited_us: int) -> None:
+        """Adds what their progress since the last call may have taken of the time since then."""
+        allowed_us = 0
+        for server in members:
+            if server.node is not None:
+                applied = min(server.node.state.last_applied, self._committed)
+                gained = applied - self._reached.setdefault(server.id, applied)
+                if gained > 0:
+                    self._reached[server.id] = applied
+                    allowed_us = max(allowed_us, gained * (self._sync_us + server.slice_us))
+        self.time_us += min(allowed_us, waited_us - self._observed_at)
+        self._observed_at = waited_us
+
+
+def describe_down(servers: Iterable[SimulatedServer]) -> str:
+    """Returns which server is down, and why."""
+    down = (server for server in servers if server.node is None)
+    return next((f"node {server.id} is down: {server.failure}" for server in down), "")
+
+
+def describe_lag(members: Iterable[SimulatedServer], max_raft_state: int) -> str:
+    """Returns which running member still has work to do on its log, or reports a finding."""
+    applied: set[int] = set()
+    for server in members:
+        assert server.node is not None
+        # Not only equal: after a restart, all may have applied equally little.
+        if not server.has_applied_all:
+            return f"node {server.id} has not applied its whole log"
+        if server.raft.durable_index < server.raft.last_index:
+            return f"node {server.id} has not synced its whole log"
+        applied.add(server.node.state.last_applied)
+        size = server.node.status().raft_state_bytes
+        if max_raft_state != NEVER and size > 2 * max_raft_state + _MIN_RAFT_STATE:
+            return f"the log of node {server.id} has {size} bytes"
+        if alarm := _describe_alarm(server.node.status()):
+            return alarm
+    return "the logs differ in length" if len(applied) > 1 else ""
+
+
+def _describe_alarm(status: NodeStatus) -> str:
+    """Returns a finding that healing should have ended."""
+    voters = sum(member.votes for member in status.members)
+    for finding in findings_of(status):
+        if finding.name in _HEALED and not (finding.name == "no-spare-voter" and voters < 3):
+            return f"node {status.id} reports {finding.name}: {finding.cause}"
+    return ""
+
+
+_SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType, Definition)
+"""Types of objects that are not followed: code and the definitions of commands do not grow, and a
+method would lead to the simulator."""
+
+_OBJECTS = 1190
+"""A node without entries and sessions holds about 940, and a leader up to 150 more."""
+_OBJECTS_PER_ENTRY = 2
+_OBJECTS_PER_SESSION = 16
+"""With its stored replies; an idle Clerk has one or two."""
+_OBJECTS_PER_MEMBER = 4
+"""For each member that a configuration in the log names."""
+_OBJECTS_PER_KEY = 3
+
+
+def check_memory(node_id: NodeId, node: Node, *, keys: int) -> None:
+    """Checks that an idle node holds little besides its log, its state and its sessions.
+
+    Args:
+        node_id: names it in the error.
+        node: the node to check.
+        keys: how many keys its table has at most.
+
+    Raises:
+        InvariantError: it holds more.
+    """
+    raft, sessions = node.raft, node.state.sessions
+    entries = [raft.entry_at(at) for at in range(raft.log_start.index + 1, raft.last_index + 1)]
+    changes = [entry.configuration for entry in entries if entry.configuration is not None]
+    named = sum(len(change.members) + len(change.removed) for change in changes)
+    allowed = (
+        _OBJECTS
+        + _OBJECTS_PER_ENTRY * len(entries)
+        + _OBJECTS_PER_MEMBER * named
+        + _OBJECTS_PER_SESSION * sessions
+        + _OBJECTS_PER_KEY * keys
+    )
+    objects = _count_objects(node)
+    if objects > allowed:
+        raise InvariantError(
+            f"node {node_id} is idle, has {len(entries)} entries in its log and {sessions} "
+            f"sessions, and holds {objects} objects, not {allowed} at most"
+        )
+
+
+def _count_objects(node: Node) -> int:
+    """Returns how many objects can be reached from a node, apart from code."""
+    seen: set[int] = set()
+    to_visit: list[object] = [node]
+    while to_visit:
+        visited = to_visit.pop()
+        if id(visited) in seen or isinstance(visited, _SHARED):
+            continue
+        seen.add(id(visited))
+        to_visit.extend(_held_by(visited))
+    return len(seen)
+
+
+def _held_by(holder: object) -> list[object]:
+    """Leaves out the numbers in a queue with a maximum length: they are a history, not a leak.
+
+    After hundreds of lost messages, `RemoteCalls` remembers the ids of hundreds of proposals.
+    """
+    if isinstance(holder, deque) and holder.maxlen is not None:
+        return [item for item in holder if not _is_numeric(item)]
+    if isinstance(holder, dict) and all(starmap(_is_command_by_name, holder.items())):
+        return []  # a table of commands, which all nodes share
+    return gc.get_referents(holder)
+
+
+def _is_numeric(item: object) -> bool:
+    parts = item if type(item) is tuple else (item,)
+    return all(isinstance(part, int) for part in parts)
+
+
+def _is_command_by_name(key: object, value: object) -> bool:
+    return isinstance(value, Definition) and key == value.name.upper().encode()

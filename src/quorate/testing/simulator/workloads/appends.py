@@ -1,0 +1,315 @@
+"""Simulated clients: some are Clerks, some are plain connections, like those of any Redis client.
+
+They append unique elements and read, and record every outcome in a `History`. A Clerk runs the
+production core. A plain client has no session and repeats nothing. One more client writes large
+values, whose outcomes are not recorded.
+"""
+
+import random
+from collections import deque
+from functools import partial
+from typing import Protocol
+
+from quorate.client.core.clerk import operations
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.machines.network import ClientStream, Dial
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.settings import ClientSettings
+from quorate.testing.simulator.workloads.client_drivers import ClerkDriver
+from quorate.wire.resp_client import ReplyParser, encode_command
+from quorate.wire.resp_limits import ReplyLimits
+
+LARGEST_VALUE_BYTES = 40_000
+"""The longest value in a simulated run."""
+LARGE_VALUE_PAUSE_US = 300_000
+"""The longest pause between two large values, unless another one is given."""
+_KEYS = 3
+_KEYS_LAST_US = 8_000_000
+"""After this time clients turn to new keys: ever longer values would make reads ever slower."""
+
+
+class Client(Protocol):
+    """What every client of a simulated cluster can do."""
+
+    def start(self) -> None:
+        """Starts the first calls."""
+
+    def stop(self) -> None:
+        """Starts no further calls."""
+
+    def break_connection(self) -> None:
+        """Breaks its connections, if it has any."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every call has ended."""
+
+
+def random_key(rng: random.Random, now: int) -> bytes:
+    return b"key-%d" % (now // _KEYS_LAST_US * _KEYS + rng.randrange(_KEYS))
+
+
+class ClerkClient:
+    """A Clerk with up to `concurrency` calls at a time."""
+
+    def __init__(
+        self,
+        name: bytes,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        history: History,
+        rng: random.Random,
+        settings: ClientSettings,
+        concurrency: int,
+    ) -> None:
+        self._writer = Writer(name, is_ordered=concurrency == 1, settles=True)
+        self._scheduler = scheduler
+        self._history = history
+        self._rng = rng
+        self._settings = settings
+        self._concurrency = concurrency
+        core = ClerkCore(servers, rng, settings.clerk)
+        self._driver = ClerkDriver(core, dial=dial, timers=scheduler)
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return self._driver.is_idle
+
+    def start(self) -> None:
+        for _ in range(self._concurrency):
+            self._call()
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        self._driver.break_connections()
+
+    def _call(self) -> None:
+        if self._stopped:
+            return
+        now = self._scheduler.now
+        key = random_key(self._rng, now)
+        deadline = None
+        if self._rng.random() < self._settings.deadlines:
+            deadline = now + self._rng.randrange(2_000_000)
+        if self._rng.random() < self._settings.reads:
+            read = self._history.begin_read(self._writer, key, now)
+            self._driver.call(operations.get(key), deadline, partial(self._ended, read))
+        else:
+            append = self._history.begin_append(self._writer, key, now)
+            operation = operations.append(key, append.element)
+            self._driver.call(operation, deadline, partial(self._ended, append))
+
+    def _ended(self, recorded: RecordedAppend | RecordedRead, result: object) -> None:
+        now = self._scheduler.now
+        match recorded, result:
+            case RecordedAppend() as append, NotExecutedError():
+                self._history.not_executed(append, now)
+            case RecordedAppend() as append, OutcomeUnknownError():
+                self._history.unknown(append, now)
+            case RecordedAppend() as append, int(length):
+                self._history.acknowledged(append, length, now)
+            case RecordedRead() as read, bytes(value):
+                self._history.answered(read, value, now)
+            case RecordedRead(), ClerkError():
+                pass
+            case call, unexpected:
+                raise AssertionError(f"{call} ended with {unexpected!r}")
+        self._scheduler.after(self._rng.randrange(1, self._settings.pause_us), self._call)
+
+
+class PlainClient:
+    """A connection without a session, that sends commands without waiting for replies.
+
+    When it breaks, another one follows, perhaps to another server. Each connection is a writer of
+    its own in the history: what was sent on an earlier one may still take effect later.
+    """
+
+    def __init__(
+        self,
+        name: bytes,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        history: History,
+        rng: random.Random,
+        settings: ClientSettings,
+    ) -> None:
+        self._name = name
+        self._servers = servers
+        self._dial = dial
+        self._scheduler = scheduler
+        self._history = history
+        self._rng = rng
+        self._settings = settings
+        self._connections = 0
+        self._stream: ClientStream | None = None
+        self._writer = Writer(b"")
+        self._parser = ReplyParser(ReplyLimits())
+        self._pending: deque[RecordedAppend | RecordedRead] = deque()
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._pending
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+
+    def start(self) -> None:
+        if self._stopped:
+            return
+        self._connections += 1
+        self._writer = Writer(b"%b-%d" % (self._name, self._connections), is_ordered=True)
+        self._parser = ReplyParser(ReplyLimits())
+        self._stream = self._dial(self._rng.choice(self._servers), self)
+
+    def _send_commands(self, stream: ClientStream) -> None:
+        """Sends a few commands, and again after a pause, until the connection ends."""
+        if self._stopped or self._stream is not stream:
+            return
+        room = self._settings.pipeline - len(self._pending)
+        commands = [self._command() for _ in range(min(room, self._rng.choice((1, 1, 2, 5))))]
+        if commands:
+            stream.send_to_server(b"".join(commands))
+        pause = self._rng.randrange(1, self._settings.pause_us)
+        self._scheduler.after(pause, partial(self._send_commands, stream))
+
+    def _command(self) -> bytes:
+        now = self._scheduler.now
+        key = random_key(self._rng, now)
+        if self._rng.random() < self._settings.reads:
+            self._pending.append(self._history.begin_read(self._writer, key, now))
+            return encode_command("GET", key)
+        append = self._history.begin_append(self._writer, key, now)
+        self._pending.append(append)
+        return encode_command("APPEND", key, append.element)
+
+    # ------------------------------------------------------------------ called by its stream
+
+    def connected(self) -> None:
+        assert self._stream is not None
+        self._send_commands(self._stream)
+
+    def data_received(self, data: bytes) -> None:
+        for reply in self._parser.receive(data):
+            self._ended(self._pending.popleft(), reply)
+
+    def connection_lost(self) -> None:
+        self._stream = None
+        for call in self._pending:
+            if isinstance(call, RecordedAppend):
+                self._history.unknown(call, self._scheduler.now)
+        self._pending.clear()
+        self._scheduler.after(self._rng.randrange(1, 10 * self._settings.pause_us), self.start)
+
+    def _ended(self, call: RecordedAppend | RecordedRead, reply: object) -> None:
+        now = self._scheduler.now
+        match call, reply:
+            case RecordedAppend(), int(length):
+                self._history.acknowledged(call, length, now)
+            case RecordedAppend(), ErrorReply(code="UNKNOWN"):
+                self._history.unknown(call, now)
+            case RecordedAppend(), ErrorReply(code="NOTEXECUTED" | "NOTLEADER" | "OOM"):
+                self._history.not_executed(call, now)
+            case RecordedRead(), bytes(value):
+                self._history.answered(call, value, now)
+            case RecordedRead(), None:
+                self._history.answered(call, b"", now)
+            case RecordedRead(), ErrorReply(code="UNAVAILABLE" | "NOTLEADER"):
+                pass
+            case _:
+                raise AssertionError(f"{call} was answered {reply!r}")
+
+
+class LargeValuesClient:
+    """A plain connection that sets large values, one at a time.
+
+    Snapshots then have several sections, and writes are so long that power can fail in the middle
+    of one. A lost value shows up when the states of the nodes are compared.
+
+    Args:
+        servers: the client addresses of the nodes.
+        dial: connects to a node.
+        scheduler: virtual time.
+        rng: draws the values and the pauses.
+        max_bytes: values are shorter than this.
+        keys: how many keys it writes to.
+        min_bytes: the length of the shortest value.
+        pause_us: the longest pause between two writes.
+    """
+
+    def __init__(
+        self,
+        *,
+        servers: list[str],
+        dial: Dial,
+        scheduler: Scheduler,
+        rng: random.Random,
+        max_bytes: int,
+        keys: int,
+        min_bytes: int = 1,
+        pause_us: int = LARGE_VALUE_PAUSE_US,
+    ) -> None:
+        self._servers = servers
+        self._dial = dial
+        self._scheduler = scheduler
+        self._rng = rng
+        self._min_bytes = min_bytes
+        self._max_bytes = max_bytes
+        self._keys = keys
+        self._pause_us = pause_us
+        self._stream: ClientStream | None = None
+        self._is_waiting = False
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._is_waiting
+
+    def start(self) -> None:
+        if not self._stopped:
+            self._stream = self._dial(self._rng.choice(self._servers), self)
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+
+    def _write(self, stream: ClientStream | None) -> None:
+        if self._stopped or stream is None or self._stream is not stream:
+            return
+        key = b"large-%d" % self._rng.randrange(self._keys)
+        value = self._rng.randbytes(self._rng.randrange(self._min_bytes, self._max_bytes))
+        stream.send_to_server(encode_command("SET", key, value))
+        self._is_waiting = True
+
+    # ------------------------------------------------------------------ called by its stream
+
+    def connected(self) -> None:
+        self._write(self._stream)
+
+    def data_received(self, data: bytes) -> None:
+        if data.endswith(b"\n"):  # the reply is whole; OK or an error, the next write follows
+            self._is_waiting = False
+            pause = self._rng.randrange(1, self._pause_us)
+            self._scheduler.after(pause, partial(self._write, self._stream))
+
+    def connection_lost(self) -> None:
+        self._stream = None
+        self._is_waiting = False
+        self._scheduler.after(self._rng.randrange(1, self._pause_us), self.start)

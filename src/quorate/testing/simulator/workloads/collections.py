@@ -1,0 +1,258 @@
+"""`--collections`: clients share a queue, a hash whose fields expire, a set and a sorted set.
+
+Members are numbers, and each is added once. None may be invented, lost, popped twice or back again.
+A call without a reply may take effect at any later time, or never.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
+from quorate.kv.data.types.keyed import MAX_LISTED
+from quorate.kv.query import Query, read
+from quorate.protocol.replies import ErrorReply, Reply, Shaped
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.base import Script
+from quorate.wire.resp_client import ReceivedReply
+
+_NEVER = 2**63
+
+Action = Literal["add", "pop", "expire", "read"]
+
+
+class CollectionCall(msgspec.Struct):
+    """One call.
+
+    Attributes:
+        action: a read returns all members.
+        begun: when it was sent.
+        members: the members that it names; for a pop or a read, the members in its reply.
+        count: the most members that a pop takes.
+        ended: when it was acknowledged.
+        is_refused: whether it is known to have no effect.
+    """
+
+    action: Action
+    begun: int
+    members: list[int] = []
+    count: int = 0
+    ended: int = _NEVER
+    is_refused: bool = False
+
+
+class CollectionHistory:
+    """The calls on one key, in the order in which they began."""
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.calls: list[CollectionCall] = []
+
+    def _calls(self, action: Action) -> Iterator[CollectionCall]:
+        return (call for call in self.calls if call.action == action and not call.is_refused)
+
+    def check(self, *, is_queue: bool) -> None:
+        """Raises `HistoryError` if a member is invented, lost, popped twice, or back again."""
+        adds = {member: call for call in self._calls("add") for member in call.members}
+        pops: dict[int, CollectionCall] = {}
+        for call in (*self._calls("pop"), *self._calls("read")):
+            self._require(len({*call.members}) == len(call.members), "a member is repeated", call)
+            for member in call.members:
+                is_added = member in adds and adds[member].begun < call.ended
+                self._require(is_added, f"{member} was never added", call)
+                if call.action == "pop":
+                    is_first = pops.setdefault(member, call) is call
+                    self._require(is_first, f"{member} was popped twice", call)
+            if is_queue:
+                self._check_order(call, adds)
+        gone_at = {member: call.ended for member, call in pops.items()}
+        for call in self._calls("read"):
+            if call.ended == _NEVER:
+                continue
+            for member in call.members:
+                self._require(call.begun < gone_at.get(member, _NEVER), f"{member} is back", call)
+            added = {member for member, call in adds.items() if call.ended <= call.begun}
+            missing = added.difference(call.members)
+            self._check_missing(call, missing)
+            for member in missing:
+                gone_at[member] = min(call.ended, gone_at.get(member, _NEVER))
+
+    def _check_missing(self, read: CollectionCall, missing: set[int]) -> None:
+        removals = [*self._calls("pop"), *self._calls("expire")]
+        removals = [call for call in removals if call.begun < read.ended]
+        lost = missing.difference(*(call.members for call in removals))
+        unanswered = sum(call.count for call in removals if call.ended == _NEVER)
+        self._require(len(lost) <= unanswered, f"members are lost among {sorted(lost)}", read)
+
+    def _check_order(self, call: CollectionCall, adds: dict[int, CollectionCall]) -> None:
+        latest, before = 0, None
+        for member in call.members:
+            add = adds[member]
+            follows = before is None or adds[before] is not add or member == before + 1
+            self._require(follows and add.ended > latest, f"{member} was overtaken", call)
+            latest, before = max(latest, add.begun), member
+
+    def _require(self, holds: object, problem: str, call: CollectionCall) -> None:
+        if not holds:
+            raise HistoryError(f"{self.key}: {problem}, by the {call.action} at {call.begun} us")
+
+
+_DATABASE = 1
+"""Snapshots reach this database late, so its keys change while a snapshot is under way."""
+_PAUSE_US = 80_000
+_LIMIT_PAUSE_US = 500_000
+_RECONNECTS = 0.05
+_TRANSACTIONS = 0.2
+_COUNTS = (1, 1, 2, 3, 8, 40)
+_KEYS_LAST_US = 4_000_000
+"""After this time clients switch to new keys: each pop without a reply could hide a loss."""
+_REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "OOM"})
+
+
+class _CollectionType(NamedTuple):
+    """The commands on a type, as formats."""
+
+    add: str
+    member: str
+    pop: str
+    read: str
+
+
+_TYPES = {
+    "list": _CollectionType("RPUSH", "{0}", "LPOP", "LRANGE {} 0 -1"),
+    "hash": _CollectionType("HSET", "{0} value", "", "HKEYS {}"),
+    "set": _CollectionType("SADD", "{0}", "SPOP", "SMEMBERS {}"),
+    "zset": _CollectionType("ZADD", "{0}.5 {0}", "ZPOPMIN", "ZRANGE {} 0 -1"),
+}
+
+
+class _SharedKey:
+    """A key, with its members as of the last read."""
+
+    def __init__(self, kind: str, name: str, wanted_length: int) -> None:
+        self.kind = kind
+        self.name = name
+        self.wanted_length = wanted_length
+        self.history = CollectionHistory(name)
+        self.seen: list[int] = []
+
+
+class CollectionScripts:
+    """The scripts of one run.
+
+    Args:
+        scheduler: virtual time.
+        rng: draws the calls.
+        options: the options of the run.
+
+    Attributes:
+        counts: how often each event happened, by name.
+    """
+
+    def __init__(self, scheduler: Scheduler, rng: random.Random, options: RunOptions) -> None:
+        self.counts = Counter[str]()
+        self._scheduler = scheduler
+        self._rng = rng
+        self._has_upgrade = options.upgrade
+        self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * options.may_fill_memory)
+        self._keys: dict[str, _SharedKey] = {}
+        self._next_member = 0
+
+    def limit_memory(self, _address: str) -> Script:
+        """Changes `maxmemory`. While there is a limit, the compared states include their sizes."""
+        yield [f"CONFIG SET maxmemory {self._rng.choice(self._limits)}"]
+        yield _LIMIT_PAUSE_US
+
+    def work(self, _address: str) -> Script:
+        """Adds, removes and reads members, in pipelines and transactions."""
+        rng = self._rng
+        if (yield [f"SELECT {_DATABASE}"]) != [b"OK"]:
+            return
+        while rng.random() > _RECONNECTS:
+            keys = [self._draw_key() for _ in range(rng.choice((1, 2, 4)))]
+            calls, lines = zip(*map(self._begin_call, keys), strict=True)
+            if rng.random() < _TRANSACTIONS:
+                counted = " ".join(f"{len(line.split())} {line}" for line in lines)
+                (result,) = yield [f"QUORATE.EXEC 0 {counted}"]
+                replies = result if isinstance(result, list) else [result] * len(lines)
+            else:
+                replies = yield lines
+            for key, call, reply in zip(keys, calls, replies, strict=True):
+                self._end_call(key, call, reply)
+            yield _PAUSE_US
+
+    def _draw_key(self) -> _SharedKey:
+        kind = self._rng.choice([*_TYPES])
+        name = f"{kind}-{self._scheduler.now // _KEYS_LAST_US}"
+        if name not in self._keys:
+            length = self._rng.choice((1, MAX_PACKED_MEMBERS, MAX_LISTED, 3 * MAX_LISTED))
+            self._keys[name] = _SharedKey(kind, name, length)
+        return self._keys[name]
+
+    def _begin_call(self, key: _SharedKey) -> tuple[CollectionCall, str]:
+        rng, now, commands = self._rng, self._scheduler.now, _TYPES[key.kind]
+        count, lacking = rng.choice(_COUNTS), key.wanted_length - len(key.seen)
+        action = rng.choice(("read", "add", "remove", "add" if lacking > 0 else "remove"))
+        if action == "add":
+            first = self._next_member
+            self._next_member += max(count, lacking // 4)
+            call = CollectionCall("add", now, [*range(first, self._next_member)])
+            line = " ".join([commands.add, key.name, *map(commands.member.format, call.members)])
+        elif action == "read" or not key.seen:
+            call, line = CollectionCall("read", now), commands.read.format(key.name)
+        elif commands.pop:
+            call = CollectionCall("pop", now, count=count)
+            line = f"{commands.pop} {key.name} {count}"
+        else:
+            call = CollectionCall("expire", now, rng.choices(key.seen, k=count))
+            fields = " ".join(map(str, call.members))
+            line = f"HPEXPIRE {key.name} {rng.choice((0, 1, 50, 500))} FIELDS {count} {fields}"
+        key.history.calls.append(call)
+        return call, line
+
+    def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
+        if isinstance(reply, ErrorReply):
+            is_too_early = self._has_upgrade and reply.code == "ERR"
+            call.is_refused = reply.code in _REFUSALS or is_too_early
+            assert call.is_refused or reply.code in {"UNKNOWN", "EXECUTED"}, f"{key.name}: {reply}"
+            self.counts["OOM"] += reply.code == "OOM"
+            return
+        call.ended = self._scheduler.now
+        self.counts[f"{key.kind} {call.action}"] += 1
+        if call.action == "add":
+            is_right = key.kind == "list" or reply == len(call.members)
+            assert is_right, f"{key.name}: {reply!r} of {len(call.members)} members were new"
+        elif call.action != "expire":
+            has_scores = key.kind == "zset" and call.action == "pop"
+            call.members = _numbers(reply or [], step=1 + has_scores)
+            is_right = key.kind != "zset" or call.members == sorted(call.members)
+            assert is_right, f"{key.name}: not in the order of the scores: {call.members}"
+        if call.action == "read":
+            key.seen = call.members
+            self.counts["small ones read"] += 0 < len(key.seen) <= MAX_PACKED_MEMBERS
+            self.counts["large ones read"] += len(key.seen) > MAX_LISTED
+
+    def check(self, query: Callable[[Query], Reply]) -> None:
+        """Reads the final state, and judges all replies."""
+        now = self._scheduler.now + 1
+        for key in self._keys.values():
+            words = _TYPES[key.kind].read.format(key.name).encode().split()
+            reply = query(read(*words, database=_DATABASE))
+            key.seen = _numbers(reply.items if isinstance(reply, Shaped) else reply)
+            key.history.calls.append(CollectionCall("read", now, key.seen, ended=now))
+            key.history.check(is_queue=key.kind == "list")
+
+    @property
+    def memory_in_keys(self) -> int:
+        """The memory of the collections, as an equivalent number of keys; valid after `check`."""
+        return sum(20 + 2 * len(key.seen) for key in self._keys.values())
+
+
+def _numbers(reply: object, step: int = 1) -> list[int]:
+    assert isinstance(reply, list), reply
+    return [int(word) for word in reply[::step]]

@@ -1,0 +1,340 @@
+"""What the clients of `--coordination` share: programs, and a Clerk in a process that fails.
+
+`SimulatedClerk` takes the place of `client.clerk`: the same cores get the same operations, but
+programs are generators instead of threads or tasks. An error that no fault explains fails the run.
+"""
+
+import random
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Generator
+from functools import partial
+from typing import Any, TypeVar
+
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.replies import integer
+from quorate.client.core.clerk.transactions import TransactionRun, read_types
+from quorate.client.core.clerk.waiting import WaitingStates, result_of
+from quorate.client.core.errors import (
+    ClerkError,
+    CommandError,
+    LockLostError,
+    LockTimeoutError,
+    NotExecutedError,
+    OutcomeUnknownError,
+    OutOfMemoryError,
+    PositionTooOldError,
+    ReplyLostError,
+    SessionExpiredError,
+    TooManySessionsError,
+    UnavailableError,
+    error_of,
+)
+from quorate.client.core.outages import OutageWatch
+from quorate.client.core.pipelines.steps import StepResult, Steps
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.history import NumberedWrite
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.machines.process import ClientProcess
+from quorate.testing.simulator.machines.scheduler import ServerClock
+from quorate.testing.simulator.settings import RunOptions, draw_client_settings
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.client_drivers import ClerkDriver, OnResult, RedisLink
+
+Result = TypeVar("Result")
+Wait = Callable[[Callable[[object], None]], None]
+"""Begins a wait. Its argument resumes the program with a result."""
+Program = Generator[Operation[Any] | int | Wait, Any, Result]
+"""Yields an operation, and gets its result or its error; or the longest time of a pause; or a
+wait."""
+
+PAUSE_US = 100_000
+"""The longest usual pause between two calls of a client."""
+
+_CAUSED_BY_FAULTS = frozenset(
+    {
+        LockLostError,
+        LockTimeoutError,
+        NotExecutedError,
+        OutcomeUnknownError,
+        OutOfMemoryError,
+        ReplyLostError,
+        SessionExpiredError,
+        TooManySessionsError,
+        UnavailableError,
+    }
+)
+
+
+class CoordinationRun:
+    """The surroundings of the clients in one run.
+
+    Attributes:
+        counts: how often each event happened, by name.
+        writes: how many numbered writes have begun.
+    """
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        self.cluster = cluster
+        self.scheduler = cluster.scheduler
+        self.dial = dial
+        self.options = options
+        self.rng = random.Random(f"coordination of {options.seed}")
+        self.counts = Counter[str]()
+        self.writes = 0
+
+    @property
+    def now(self) -> int:
+        return self.scheduler.now
+
+    def begin_write(self) -> NumberedWrite:
+        self.writes += 1
+        return NumberedWrite(self.writes, self.now)
+
+    def record(self, write: NumberedWrite, program: Program[object]) -> Program[ClerkError | None]:
+        """Runs the calls of a write, and records its outcome. Returns its error, if any."""
+        try:
+            yield from program
+        except ClerkError as error:
+            self.check_error(error)
+            write.is_refused = isinstance(error, NotExecutedError | LockLostError)
+            return error
+        write.ended = self.now
+        return None
+
+    def attempt(self, program: Program[Any]) -> Program[bool]:
+        """Runs a program; returns False if a fault ends it. Passes `PositionTooOldError` on."""
+        try:
+            yield from program
+        except PositionTooOldError:
+            raise
+        except ClerkError as error:
+            self.check_error(error)
+            return False
+        return True
+
+    def check_error(self, error: Exception) -> None:
+        """Raises `HistoryError` for an error that no fault explains."""
+        is_too_early = self.options.upgrade and isinstance(error, CommandError)
+        if type(error) not in _CAUSED_BY_FAULTS and not is_too_early:
+            raise HistoryError(f"a call has ended with {error!r}") from error
+
+
+def call(operation: Operation[Result]) -> Program[Result]:
+    result: Result = yield operation
+    return result
+
+
+def numbers_in(reply: object) -> list[int]:
+    assert isinstance(reply, list), reply
+    return [int(each) for each in reply]
+
+
+def push_number(transaction: TransactionRun, key: bytes, number: int) -> None:
+    transaction.change(Operation((b"RPUSH", key, b"%d" % number), True, integer, (key,), b"list"))
+
+
+def check_requirements(transaction: TransactionRun) -> Program[None]:
+    for requirement in transaction.requirements:
+        transaction.watch((yield read_types(transaction.keys_to_watch(requirement))))
+        if (error := (yield requirement)) is not None:
+            raise error
+
+
+def commit(transaction: TransactionRun) -> Program[bool]:
+    """Returns whether there was no conflict."""
+    operation = transaction.commit()
+    return operation is None or (yield from call(operation))
+
+
+_CLOCK_RATES = (905, 905, 1000, 1095)
+"""In permille. With the drift of the nodes, the extremes nearly use up the margin of a lease."""
+_LATEST_START_US = 1_000_000_000
+_TIMEOUTS_US = (300_000, 2_000_000, 10_000_000)
+"""Each Clerk draws one for its calls."""
+_FAULT_INTERVALS_US = (1_000_000, 3_000_000, 10_000_000)
+"""The longest time between two pauses or crashes of a process; each client draws one."""
+_LONGEST_PAUSES_US = (100_000, 1_000_000)
+_CRASHES = 0.3
+"""The share of crashes among the faults of a process."""
+
+
+class SimulatedClerk:
+    """Executes operations and programs. One call at a time may be a blocking command.
+
+    Attributes:
+        process: its process, with the clock that its cores see.
+    """
+
+    def __init__(self, run: CoordinationRun) -> None:
+        rng, servers = run.rng, tuple(run.cluster.addresses)
+        start, rate = rng.randrange(_LATEST_START_US), rng.choice(_CLOCK_RATES)
+        clock = ServerClock(run.scheduler, start=start, rate_permille=rate)
+        self.process = process = ClientProcess(run.scheduler, clock, run.dial)
+        self._rng = rng
+        self._settings = settings = draw_client_settings(rng, run.options).clerk
+        self._timeout_us = rng.choice(_TIMEOUTS_US)
+        self._core = ClerkCore(servers, rng, settings)
+        self._driver = ClerkDriver(self._core, dial=process.dial, timers=process)
+        self._states = WaitingStates(servers, settings, rng, OutageWatch())
+        self._links: list[RedisLink] = []
+        self._has_mishaps = True
+        self._waiting_link = self._new_link()
+
+    def _new_link(self) -> RedisLink:
+        link = RedisLink(dial=self.process.dial, scheduler=self.process, rng=self._rng)
+        link.timeout_us = self._settings.reply_timeout_us
+        link.mishaps *= self._has_mishaps
+        self._links.append(link)
+        return link
+
+    def end_mishaps(self) -> None:
+        """Loses no more replies, and delays no more requests."""
+        self._has_mishaps = False
+        for link in self._links:
+            link.mishaps = 0.0
+
+    def run(self, program: Program[Any], on_end: Callable[[], None] = lambda: None) -> None:
+        self._resume(program, on_end, None)
+
+    def _resume(self, program: Program[Any], on_end: Callable[[], None], result: object) -> None:
+        try:
+            step = program.throw(result) if isinstance(result, ClerkError) else program.send(result)
+        except StopIteration:
+            on_end()
+            return
+        resume = partial(self._resume, program, on_end)
+        if isinstance(step, int):
+            self.process.after(self._rng.randrange(1, step), partial(resume, None))
+        elif not isinstance(step, Operation):
+            step(resume)
+        elif step.waits:
+            state = self._states.prepare(self._core, self._timeout_us / 1e6)
+            steps = state.call([list(step.arguments)], self.process.now, is_linked=False)
+            self._advance_wait(step, steps, resume, None)
+        else:
+            self.call(step, self.process.now + self._timeout_us, resume)
+
+    def call(self, operation: Operation[Any], deadline: int, on_result: OnResult) -> None:
+        """Begins an operation that does not wait."""
+        self._driver.call(operation, deadline, on_result)
+
+    def _advance_wait(
+        self,
+        operation: Operation[Any],
+        steps: Steps[list[Any]],
+        on_result: OnResult,
+        result: StepResult | None,
+    ) -> None:
+        try:
+            step = next(steps) if result is None else steps.send(result)
+        except StopIteration as end:
+            (reply,) = end.value
+            outcome = _error(reply) if isinstance(reply, Exception) else result_of(operation, reply)
+        except ClerkError as error:
+            outcome = error
+        else:
+            again = partial(self._advance_wait, operation, steps, on_result)
+            self._waiting_link.carry_out(step, again)
+            return
+        self._waiting_link.drop()
+        on_result(outcome)
+
+    def subscribe(self, channel: bytes, receive: Callable[[object], None]) -> None:
+        """Passes on what `SubscriberState.take` returns. A `ClerkError` ends the subscription."""
+        state = self._states.prepare(self._core, None).new_subscriber()
+        request = state.submit([b"SUBSCRIBE", channel])
+        steps, link = state.run(self.process.now), self._new_link()
+
+        def advance(result: StepResult | None) -> None:
+            step = next(steps) if result is None else steps.send(result)
+            while state.has_unread or request.failure is not None:
+                if isinstance(item := request.failure or state.take(), Exception):
+                    link.drop()
+                    receive(_error(item))
+                    return
+                receive(item)
+            link.carry_out(step, advance)
+
+        advance(None)
+
+
+def _error(reply: Exception) -> ClerkError:
+    code, _, text = str(reply).partition(" ")
+    return reply if isinstance(reply, ClerkError) else error_of(ErrorReply(code, text))
+
+
+class CrashingClient(ABC):
+    """A client whose process is paused, killed and started again, until `stop`."""
+
+    def __init__(self, name: str, run: CoordinationRun) -> None:
+        self.name = name
+        self._run = run
+        self._clerk: SimulatedClerk | None = None
+        self._fault_interval_us = run.rng.choice(_FAULT_INTERVALS_US)
+        self._running_programs = 0
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._running_programs
+
+    def start(self) -> None:
+        self._clerk = clerk = SimulatedClerk(self._run)
+        programs = self._programs(clerk)
+        self._running_programs = len(programs)
+        for program in programs:
+            clerk.run(program, self._count_end)
+        self._schedule_fault()
+
+    def stop(self) -> None:
+        self._stopped = True
+        if self._clerk is not None:
+            self._clerk.end_mishaps()
+
+    def break_connection(self) -> None:
+        if self._clerk is not None:
+            self._clerk.process.break_connections()
+
+    def kill(self) -> None:
+        if self._clerk is not None:
+            self._clerk.process.kill()
+
+    @abstractmethod
+    def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
+        """Returns what a new process runs concurrently."""
+
+    def _count_end(self) -> None:
+        self._running_programs -= 1
+
+    def _schedule_fault(self) -> None:
+        self._run.scheduler.after(self._run.rng.randrange(self._fault_interval_us), self._fail)
+
+    def _fail(self) -> None:
+        rng = self._run.rng
+        if self._stopped or self._clerk is None:
+            return
+        if rng.random() < _CRASHES:
+            self._run.counts["clients killed"] += 1
+            self.kill()
+            self.start()
+        else:
+            self._run.counts["clients paused"] += 1
+            self._clerk.process.pause(rng.randrange(rng.choice(_LONGEST_PAUSES_US)))
+            self._schedule_fault()
+
+
+class WatchingClient(CrashingClient):
+    """Goes on after `stop`, until it is killed.
+
+    Attributes:
+        progress: the last position or token that it has seen.
+    """
+
+    progress = 0
+
+    @property
+    def is_idle(self) -> bool:
+        return True

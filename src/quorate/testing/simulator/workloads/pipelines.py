@@ -1,0 +1,304 @@
+"""A simulated program with `quorate.Redis`: pipelines and transactions, on the production core.
+
+Its appends and reads go into the `History` of all clients. This module checks the rest: a prefix of
+each pipeline is executed, and a transaction is executed as a whole and only if its watched key is
+unchanged.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+import msgspec
+
+from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
+from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.pipelines.steps import StepResult, Steps, Words
+from quorate.codec.batch import Submission, SubmissionOutcomes, decode_batch
+from quorate.kv.errors import out_of_memory
+from quorate.kv.formats.reply_encoding import encode_reply
+from quorate.kv.formats.short_writes import Append
+from quorate.kv.machine import KeyValueMachine
+from quorate.kv.writes import decode_write
+from quorate.node.settings import NodeSettings
+from quorate.protocol.replies import ErrorReply
+from quorate.raft.entry import Entry
+from quorate.replica.replicated_state import ReplicatedState
+from quorate.replica.sessions import SessionTable
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.appends import random_key
+from quorate.testing.simulator.workloads.client_drivers import RedisLink
+
+_RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)
+"""With the first, nearly every lost reply ends its call."""
+_CANCELLATIONS = (0.0, 0.1)
+"""The share of calls that the program cancels if they take long, as asyncio does."""
+_CANCELLED_WITHIN_US = 500_000
+_LENGTHS = (1, 1, 2, 5, 12)
+_NO_ROOM = encode_reply(ErrorReply("OOM", out_of_memory().text))
+
+
+class _Batch(msgspec.Struct, frozen=True):
+    """Operations that the program sends together.
+
+    Attributes:
+        operations: in the order of the program.
+        is_transaction: whether they stand between `MULTI` and `EXEC`.
+        watched: the read after `WATCH`; the first operation appends to its key.
+    """
+
+    operations: list[RecordedAppend | RecordedRead]
+    is_transaction: bool = False
+    watched: RecordedRead | None = None
+
+    @property
+    def appends(self) -> list[RecordedAppend]:
+        return [each for each in self.operations if isinstance(each, RecordedAppend)]
+
+
+class SimulatedRedisClient:
+    """One connection of a pool, with one call at a time.
+
+    Args:
+        name: the prefix of the names of its writers.
+        cluster: shared with the other connections of the process, and so are its sessions.
+        dial: connects to a server.
+        scheduler: virtual time.
+        history: the history that all clients share.
+        rng: makes all random choices.
+        pause_us: the longest pause between two calls.
+
+    Attributes:
+        counts: how the calls have ended.
+    """
+
+    def __init__(
+        self,
+        name: bytes,
+        cluster: KnownCluster,
+        *,
+        dial: Dial,
+        scheduler: Scheduler,
+        history: History,
+        rng: random.Random,
+        pause_us: int,
+    ) -> None:
+        self.counts: Counter[str] = Counter()
+        self._name = name
+        self._scheduler = scheduler
+        self._history = history
+        self._rng = rng
+        self._pause_us = pause_us
+        self._cancellations = rng.choice(_CANCELLATIONS)
+        self._state = ClientState(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
+        self._link = RedisLink(dial=dial, scheduler=scheduler, rng=rng)
+        self._writers = 0
+        self._writer = self._new_writer()
+        self._calls: list[_Batch] = []
+        self._steps: Steps[list[Any]] | None = None
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return self._steps is None and not self._link.late
+
+    def start(self) -> None:
+        if self._stopped:
+            return
+        kind = self._rng.choice(("pipeline", "pipeline", "transaction", "watch"))
+        if kind == "watch":
+            key = random_key(self._rng, self._scheduler.now)
+            read = self._history.begin_read(self._writer, key, self._scheduler.now)
+            commands = [[b"UNWATCH"], [b"WATCH", key], [b"GET", key]]
+            self._execute(_Batch([read]), commands, partial(self._change_watched, read))
+        else:
+            self._send(_Batch(self._draw_operations(), is_transaction=kind == "transaction"))
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._link.mishaps = 0.0
+
+    def break_connection(self) -> None:
+        self._link.break_connection()
+
+    def check(
+        self, value_of: Callable[[bytes], bytes], find_refused: Callable[[], set[bytes]]
+    ) -> None:
+        """Checks the calls against the final values, or raises `HistoryError`.
+
+        `find_refused` gives the result of `refused_for_memory`. That is slow, so it is called only
+        to explain a gap in a pipeline whose replies were lost.
+        """
+        keys = {append.key for call in self._calls for append in call.appends}
+        values = {key: value_of(key) for key in sorted(keys)}
+        for call in self._calls:
+            try:
+                _check_call(call, values, set())
+            except HistoryError:
+                if call.is_transaction:
+                    raise
+                _check_call(call, values, find_refused())
+
+    # ------------------------------------------------------------------ the program
+
+    def _new_writer(self) -> Writer:
+        """After an unknown outcome, another connection may get the session that would fence it."""
+        self._writers += 1
+        return Writer(b"%b-%d" % (self._name, self._writers), is_ordered=True)
+
+    def _draw_operations(self) -> list[RecordedAppend | RecordedRead]:
+        history, rng, now = self._history, self._rng, self._scheduler.now
+        begins = (history.begin_append, history.begin_append, history.begin_read)
+        return [
+            rng.choice(begins)(self._writer, random_key(rng, now), now)
+            for _ in range(rng.choice(_LENGTHS))
+        ]
+
+    def _send(self, call: _Batch) -> None:
+        self._calls.append(call)
+        commands = [
+            [b"APPEND", each.key, each.element]
+            if isinstance(each, RecordedAppend)
+            else [b"GET", each.key]
+            for each in call.operations
+        ]
+        if call.is_transaction:
+            first = [] if call.watched is not None else [[b"UNWATCH"]]
+            commands = [*first, [b"MULTI"], *commands, [b"EXEC"]]
+        self._execute(call, commands, partial(self._take_replies, call))
+
+    def _change_watched(self, read: RecordedRead, replies: list[Any]) -> None:
+        self._note(read, replies[-1])
+        if read.value is None or replies[1] != b"OK":
+            self._pause()
+            return
+        append = self._history.begin_append(self._writer, read.key, self._scheduler.now)
+        self._send(_Batch([append, *self._draw_operations()], is_transaction=True, watched=read))
+
+    def _take_replies(self, call: _Batch, replies: list[Any]) -> None:
+        outcome = "transactions" if call.is_transaction else "pipelines"
+        if call.is_transaction:
+            replies = replies[-1]
+        if isinstance(replies, list):
+            for operation, reply in zip(call.operations, replies, strict=True):
+                self._note(operation, reply)
+        else:
+            outcome = "transactions aborted"
+            for append in call.appends:
+                self._history.not_executed(append, self._scheduler.now)
+        self.counts[outcome] += 1
+        self._pause()
+
+    def _note(self, operation: RecordedAppend | RecordedRead, reply: object) -> None:
+        now = self._scheduler.now
+        match operation, reply:
+            case RecordedAppend(), int(length):
+                self._history.acknowledged(operation, length, now)
+            case RecordedAppend(), Exception():
+                self._history.not_executed(operation, now)
+            case RecordedRead(), bytes() | None:
+                self._history.answered(operation, reply or b"", now)
+            case RecordedRead(), Exception():
+                pass
+            case _:
+                raise AssertionError(f"{operation} was answered {reply!r}")
+
+    def _pause(self) -> None:
+        self._scheduler.after(self._rng.randrange(1, self._pause_us), self.start)
+
+    # ------------------------------------------------------------------ as redis-py's connection
+
+    def _execute(
+        self, call: _Batch, commands: list[Words], then: Callable[[list[Any]], None]
+    ) -> None:
+        now = self._scheduler.now
+        self._steps = steps = self._state.call(commands, now, is_linked=self._link.is_linked)
+        if self._rng.random() < self._cancellations:
+            delay_us = self._rng.randrange(1, _CANCELLED_WITHIN_US)
+            self._scheduler.after(delay_us, partial(self._cancel, call, steps))
+        self._advance(call, then, None)
+
+    def _advance(
+        self, call: _Batch, then: Callable[[list[Any]], None], result: StepResult | None
+    ) -> None:
+        assert self._steps is not None
+        try:
+            step = next(self._steps) if result is None else self._steps.send(result)
+        except StopIteration as end:
+            self._steps = None
+            then(end.value)
+        except NotExecutedError:
+            self._fail(call, "not executed")
+        except OutcomeUnknownError:
+            self._fail(call, "unknown")
+        else:
+            self._link.carry_out(step, partial(self._advance, call, then))
+
+    def _cancel(self, call: _Batch, steps: Steps[list[Any]]) -> None:
+        if steps is self._steps:
+            steps.close()
+            self._fail(call, "cancelled")
+
+    def _fail(self, call: _Batch, outcome: str) -> None:
+        self.counts[outcome] += 1
+        self._steps = None
+        self._link.drop()
+        self._state.drop_queue()
+        note = self._history.not_executed if outcome == "not executed" else self._history.unknown
+        for append in call.appends:
+            note(append, self._scheduler.now)
+        if outcome != "not executed":
+            self._writer = self._new_writer()
+        self._pause()
+
+
+def refused_for_memory(log: list[Entry], settings: NodeSettings) -> set[bytes]:
+    """Replays a log, and returns the elements of the appends that were executed and got `OOM`."""
+    sessions = SessionTable(settings.sessions)
+    state = ReplicatedState(KeyValueMachine(), sessions, latest_level=settings.levels.highest)
+    refused = set()
+    for entry in log:
+        results = state.apply(entry)
+        for batch, result in zip(decode_batch(entry.data) if results else (), results, strict=True):
+            if isinstance(batch, Submission) and isinstance(result, SubmissionOutcomes):
+                for command, outcome in zip(batch.commands, result.outcomes, strict=False):
+                    if outcome == _NO_ROOM and isinstance(write := decode_write(command), Append):
+                        refused.add(write.arg)
+    return refused
+
+
+def _check_call(call: _Batch, values: dict[bytes, bytes], refused: set[bytes]) -> None:
+    appends = [
+        each
+        for each in call.appends
+        if each.outcome != "not executed" and each.element not in refused
+    ]
+    places = [(b";" + values[each.key]).find(b";" + each.element) for each in appends]
+    for (first, first_place), (second, second_place) in pairwise(zip(appends, places, strict=True)):
+        if first_place < 0 <= second_place or (
+            call.is_transaction and second_place < 0 <= first_place
+        ):
+            raise HistoryError(
+                f"only one of {first.element!r} and {second.element!r} took effect, which were "
+                f"sent in one {'transaction' if call.is_transaction else 'pipeline'}",
+                first,
+                second,
+            )
+    if not call.is_transaction or not appends or places[0] < 0:
+        return
+    ends = {} if call.watched is None else {call.watched.key: len(call.watched.value or b"")}
+    for append, place in zip(appends, places, strict=True):
+        if ends.get(append.key, place) != place:
+            raise HistoryError(
+                f"another write came before {append.element!r} in {append.key!r}, within its "
+                "transaction or after WATCH",
+                append,
+            )
+        ends[append.key] = place + len(append.element)

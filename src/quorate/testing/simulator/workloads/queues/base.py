@@ -1,0 +1,165 @@
+"""What the clients of `--queues` share: the meaning of errors, and a connection that listens."""
+
+import random
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.checks.history import NumberedWrite
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import ClientStream, Dial
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import HistoryError
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+
+PAUSE_US = 100_000
+"""The longest pause between two calls of a client."""
+RECONNECTS = 0.1
+"""The share of calls after which a client goes to another server."""
+
+_REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "OOM"})
+_UNKNOWN = frozenset({"UNKNOWN", "EXECUTED"})
+
+
+class DrawnCall(NamedTuple):
+    """A command with blanks between its words, and the function that takes its reply."""
+
+    line: str
+    end: Callable[[Any], None]
+
+
+def error_code(reply: object) -> str:
+    """Returns the code of an error from a parser or a client's core; empty for other replies."""
+    return str(reply).partition(" ")[0] if isinstance(reply, ErrorReply | Exception) else ""
+
+
+class QueueRun:
+    """The surroundings of the clients in one run.
+
+    Attributes:
+        counts: how often each event happened, by name.
+        writes: how many numbered writes have begun.
+        may_fill_memory: whether all clients of the run expect `OOM`.
+    """
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        self.cluster = cluster
+        self.scheduler = cluster.scheduler
+        self.dial = dial
+        self.rng = random.Random(f"queues of {options.seed}")
+        self.counts = Counter[str]()
+        self.writes = 0
+        self.may_fill_memory = options.may_fill_memory
+        self._has_upgrade = options.upgrade
+
+    @property
+    def now(self) -> int:
+        return self.scheduler.now
+
+    def begin_write(self) -> NumberedWrite:
+        self.writes += 1
+        return NumberedWrite(self.writes, self.now)
+
+    def end_write(self, write: NumberedWrite, reply: object) -> None:
+        if error_code(reply):
+            write.is_refused = self.is_refusal(reply)
+        else:
+            write.ended = min(write.ended, self.now)
+
+    def is_refusal(self, reply: object) -> bool:
+        """Whether a reply says that nothing was executed.
+
+        Raises:
+            HistoryError: it is an error that no fault explains.
+        """
+        code = error_code(reply)
+        if not code or code in _UNKNOWN:
+            return False
+        is_too_early = self._has_upgrade and code == "ERR"
+        if code in _REFUSALS or is_too_early or "raise maxmemory" in str(reply):
+            return True
+        raise HistoryError(f"a call was answered {reply!r}")
+
+    def has_failed(self, reply: object) -> bool:
+        """Whether a reply is an error; raises like `is_refusal`."""
+        return self.is_refusal(reply) or bool(error_code(reply))
+
+
+_RECONNECTS_US = (10_000, PAUSE_US)
+"""The longest pause between connections. A quick client meets nodes that replay their logs."""
+
+
+class ListeningClient(ABC):
+    """Has one connection at a time. After `stop` it keeps that one, and makes no other.
+
+    Args:
+        run: the surroundings.
+        servers: the addresses from which it draws one for each connection.
+
+    Attributes:
+        address: of the present or last connection.
+    """
+
+    def __init__(self, run: QueueRun, servers: list[str]) -> None:
+        self.address = servers[0]
+        self._run = run
+        self._servers = servers
+        self._reconnect_us = run.rng.choice(_RECONNECTS_US)
+        self._stream: ClientStream | None = None
+        self._parser = ReplyParser()
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return True
+
+    def start(self) -> None:
+        if not self._stopped:
+            self.address, self._parser = self._run.rng.choice(self._servers), ReplyParser()
+            self._stream = self._run.dial(self.address, self)
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def break_connection(self) -> None:
+        if self._stream is not None:
+            self._stream.close()
+
+    def _send(self, *lines: str) -> None:
+        assert self._stream is not None
+        self._stream.send_to_server(b"".join([encode_command(*line.split()) for line in lines]))
+
+    def _later(self, action: Callable[[], None], within_us: int = PAUSE_US) -> None:
+        """Runs an action after a drawn time, unless the client stops or its connection ends."""
+        delay_us = self._run.rng.randrange(1, within_us)
+        self._run.scheduler.after(delay_us, partial(self._act, self._stream, action))
+
+    def _act(self, stream: ClientStream | None, action: Callable[[], None]) -> None:
+        if stream is self._stream and not self._stopped:
+            action()
+
+    @abstractmethod
+    def _receive(self, reply: ReceivedReply) -> None:
+        """Handles a reply or a push."""
+
+    @abstractmethod
+    def _forget_connection(self) -> None:
+        """Drops what belongs to a connection that has ended."""
+
+    # ------------------------------------------------------------------ called by its stream
+
+    @abstractmethod
+    def connected(self) -> None:
+        """Sends the first commands."""
+
+    def data_received(self, data: bytes) -> None:
+        for reply in self._parser.receive(data):
+            self._receive(reply)
+
+    def connection_lost(self) -> None:
+        self._stream = None
+        self._forget_connection()
+        self._later(self.start, self._reconnect_us)

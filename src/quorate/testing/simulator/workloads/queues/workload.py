@@ -1,0 +1,191 @@
+"""Builds the clients of `--queues`, and leads them through the end of the run."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+
+from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.kv.query import read
+from quorate.node.node import Node
+from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.workloads.appends import Client
+from quorate.testing.simulator.workloads.base import Script, ScriptedClient
+from quorate.testing.simulator.workloads.queues.base import (
+    PAUSE_US,
+    RECONNECTS,
+    DrawnCall,
+    QueueRun,
+)
+from quorate.testing.simulator.workloads.queues.caches import (
+    CACHED_KEYS,
+    Counters,
+    TrackingClient,
+    fill_cache,
+)
+from quorate.testing.simulator.workloads.queues.jobs import JobQueues, PlainWorker, jobs_in
+from quorate.testing.simulator.workloads.queues.messages import (
+    CHANNELS,
+    PATTERN,
+    Messages,
+    PlainSubscriber,
+)
+from quorate.testing.simulator.workloads.queues.sessions import (
+    SessionClient,
+    SessionSubscriber,
+    SessionWorker,
+)
+from quorate.testing.simulator.workloads.queues.streams import Streams
+
+_WORKERS = 5
+_EVICTS = 0.5
+"""The share of runs with eviction, among those that may fill the memory."""
+_MEMORY_IN_KEYS = 200 + 2 * CACHED_KEYS
+
+Members = list[SimulatedServer]
+
+
+class QueueMix:
+    """The clients and their checks.
+
+    Attributes:
+        clients: by name; none is started yet.
+    """
+
+    def __init__(self, run: QueueRun) -> None:
+        self._run = run
+        self._jobs, self._messages = jobs, messages = JobQueues(run), Messages(run)
+        self._streams, self._counters = streams, counters = Streams(run), Counters(run)
+        addresses = run.cluster.addresses
+        known = KnownCluster(tuple(addresses))
+        self._workers = [PlainWorker(run, jobs) for _ in range(_WORKERS)]
+        self._session_workers = [
+            SessionWorker(f"session-{number}", run, known, jobs, streams) for number in range(2)
+        ]
+        self._subscribers = [PlainSubscriber(run, messages, address) for address in addresses]
+        self._session_subscriber = SessionSubscriber(run, known, messages)
+        self._trackers = [TrackingClient(run, counters) for _ in range(2)]
+        self._has_written_last = False
+        self._last_writer = self._scripted(self._write_last)
+        evicts = run.rng.random() < _EVICTS and run.may_fill_memory
+        kinds: dict[str, list[Client]] = {
+            "producer": [self._scripted(self._produce) for _ in range(2)],
+            "session-producer": [SessionClient(run, known, self._draw_write)],
+            "worker": [*self._workers],
+            "session-worker": [*self._session_workers],
+            "subscriber": [*self._subscribers],
+            "session-subscriber": [self._session_subscriber],
+            "consumer": [self._scripted(partial(streams.consume, name)) for name in ("a", "b")],
+            "follower": [self._scripted(streams.follow)],
+            "tracker": [*self._trackers],
+            "cache": [self._scripted(partial(fill_cache, run))] * evicts,
+        }
+        self.clients = {
+            f"{kind}-{number}": client
+            for kind, clients in kinds.items()
+            for number, client in enumerate(clients)
+        }
+
+    def _scripted(self, script: Callable[[str], Script]) -> ScriptedClient:
+        run = self._run
+        servers = run.cluster.addresses
+        return ScriptedClient(
+            script, servers=servers, dial=run.dial, scheduler=run.scheduler, rng=run.rng
+        )
+
+    def _draw_write(self) -> DrawnCall:
+        push, publish = self._jobs.draw_push, self._messages.draw_message
+        others = (self._streams.draw_write, self._counters.draw_increment)
+        draws: tuple[Callable[[], DrawnCall], ...] = (push, push, push, publish, publish, *others)
+        return self._run.rng.choice(draws)()
+
+    def _produce(self, _address: str) -> Script:
+        while self._run.rng.random() > RECONNECTS:
+            calls = [self._draw_write() for _ in range(self._run.rng.choice((1, 2, 4, 8)))]
+            replies = yield [call.line for call in calls]
+            for call, reply in zip(calls, replies, strict=True):
+                call.end(reply)
+            yield PAUSE_US
+
+    def after_event(self) -> None:
+        self._jobs.after_event()
+
+    # ------------------------------------------------------------------ after the faults
+
+    def wind_down(self, members: Members) -> Iterator[Callable[[], str]]:
+        """Takes the last steps in a healthy cluster; yields what to wait for after each.
+
+        The clients have stopped, but subscribers and workers without a timeout are still there.
+        Each function describes a problem, or returns an empty text.
+        """
+        self._last_writer.start()
+        yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
+        yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
+        for client in (*self._workers, *self._subscribers, *self._trackers):
+            client.break_connection()
+        for worker in self._session_workers:
+            worker.cancel()
+        self._session_subscriber.close()
+        yield lambda: self._describe_leftovers(members)
+
+    def _write_last(self, _address: str) -> Script:
+        """Gives each queue a job, and each channel a message."""
+        calls = [*map(self._jobs.draw_push, self._jobs.queues)]
+        calls += map(self._messages.draw_message, CHANNELS)
+        _, *replies = yield ["CONFIG SET maxmemory 0", *(call.line for call in calls)]
+        for call, reply in zip(calls, replies, strict=True):
+            call.end(reply)
+        if not any(map(self._run.has_failed, replies)):
+            self._has_written_last = True
+            self._last_writer.stop()
+
+    def _describe_sleeper(self, members: Members) -> str:
+        query = _first_node(members).state.query
+        workers: list[PlainWorker | SessionWorker] = [*self._workers, *self._session_workers]
+        for worker in workers:
+            if worker.sleeps_on is not None and jobs_in(worker.sleeps_on, query):
+                return f"a worker sleeps while {worker.sleeps_on.key} has jobs"
+        return ""
+
+    def _describe_subscriptions(self, members: Members) -> str:
+        """Compares the open subscriptions with the messages, and with the cluster's counts."""
+        present = [client.subscription for client in self._subscribers]
+        present.append(self._session_subscriber.subscription)
+        subscriptions = [each for each in present if each is not None]
+        for subscription in subscriptions:
+            if missed := self._messages.history.lacks(subscription, NEVER):
+                return f"{subscription} has a gap: it lacks {missed}"
+        topics = Counter(subscription.topic for subscription in subscriptions)
+        expected = [[name.encode(), topics[name]] for name in CHANNELS], min(1, topics[PATTERN])
+        query = _first_node(members).state.query
+        counted = (
+            [query(read(b"PUBSUB", b"NUMSUB", name.encode())) for name in CHANNELS],
+            query(read(b"PUBSUB", b"NUMPAT")),
+        )
+        return "" if counted == expected else f"the cluster counts {counted}, not {expected}"
+
+    def _describe_leftovers(self, members: Members) -> str:
+        if any(watched.server in members for watched in self._jobs.watched):
+            return "a node still works for a closed connection"
+        return self._describe_subscriptions(members)
+
+    def check(self, node: Node) -> None:
+        """Compares a node's final state with all replies."""
+        self._jobs.check(node.state.query)
+        self._messages.history.check()
+        self._streams.check(node.state.query)
+
+    @property
+    def counts(self) -> Counter[str]:
+        """How often each event happened, by name."""
+        return self._run.counts
+
+    @property
+    def memory_in_keys(self) -> int:
+        """The memory of the data and of a Lua state, as an equivalent number of keys."""
+        return _MEMORY_IN_KEYS + self._run.writes
+
+
+def _first_node(members: Members) -> Node:
+    assert members[0].node is not None
+    return members[0].node

@@ -1,0 +1,349 @@
+"""`--users`: an administrator changes users, while visitors log in and work.
+
+The check knows only the administrator's commands and their replies, and shares no code with the
+product. Nothing may be executed that was forbidden throughout its call, nor refused that was
+allowed throughout.
+
+The clients of other workloads know nothing of users. `AdminLogins` logs them in as `default` with
+its later password, so that none of their calls fails when the cluster gets that password.
+"""
+
+import random
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import count, islice
+from typing import NamedTuple
+
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import ErrorReply
+from quorate.storage import users_file
+from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.machines.network import ClientStream, Dial, StreamClient
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.base import Script
+from quorate.wire.resp_client import ReceivedReply, encode_command
+
+GUARDED_KEYS = ("left", "right")
+ADMIN_PASSWORD = "secret"  # noqa: S105 - of simulated clusters
+
+Rights = frozenset[str]
+"""Rules such as `%R~left`."""
+ALL_RIGHTS = frozenset(f"%{right}~{key}" for right in "RW" for key in GUARDED_KEYS)
+
+
+@dataclass
+class UserVersion:
+    """One state of a user.
+
+    Attributes:
+        passwords: the valid passwords; None if any is valid.
+        rights: None if there is no such user.
+        sent_at: the earliest time at which it can have been in force.
+        acknowledged_at: it had come into force by then; None if that is not known.
+        replaced_at: the latest time at which it can have been in force; None if it may still be.
+    """
+
+    passwords: tuple[str, ...] | None = ()
+    rights: Rights | None = None
+    sent_at: int = 0
+    acknowledged_at: int | None = None
+    replaced_at: int | None = None
+
+    def accepts(self, password: str) -> bool:
+        return self.passwords is None or password in self.passwords
+
+
+@dataclass
+class UserConnection:
+    """One connection of a user.
+
+    Attributes:
+        name: the name of the user.
+        password: empty if the client does not log in.
+        begun: when it connected.
+        knows_users: whether its node knew by then that the cluster has the level of users. Another
+            node may refuse a login that is right.
+        served_at: when a command on the data had been executed; None before.
+    """
+
+    name: str
+    password: str
+    begun: int
+    knows_users: bool
+    served_at: int | None = None
+
+
+class UserHistory:
+    """Judges each reply when it arrives; its checks raise `HistoryError`.
+
+    Attributes:
+        counts: the numbers of changes and of judged replies, by name.
+    """
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+        self._versions = defaultdict[str, list[UserVersion]](lambda: [UserVersion()])
+        self._versions["default"] = [UserVersion(None, ALL_RIGHTS)]
+        self._is_executed: dict[str, bool] = {}  # by element
+
+    def begin_change(self, name: str, version: UserVersion) -> None:
+        """Adds a change. No earlier, different one may still be on its way."""
+        self._versions[name].append(version)
+
+    def acknowledge_change(self, name: str, now: int) -> None:
+        """Notes that the last change of a user was executed."""
+        *earlier, last = self._versions[name]
+        last.acknowledged_at = now
+        for version in earlier:
+            version.replaced_at = version.replaced_at or now
+        self.counts["first passwords" if name == "default" else "changes"] += 1
+
+    def recent_passwords(self, name: str) -> list[str]:
+        return [word for each in self._versions[name][-3:] for word in each.passwords or ()]
+
+    def _since(self, visit: UserConnection, time: int) -> list[UserVersion]:
+        """Returns the versions that may have been in force at some time from this one on."""
+        return [each for each in self._versions[visit.name] if (each.replaced_at or NEVER) > time]
+
+    def check_reply(
+        self, visit: UserConnection, needed: Rights, code: str, *, begun: int, now: int
+    ) -> None:
+        """Judges the reply to a call that needs these rights; `code` is `OK` or an error code."""
+        allowed = {
+            needed <= each.rights for each in self._since(visit, begun) if each.rights is not None
+        }
+        match code:
+            case "OK":
+                is_right = True in allowed and self._may_be_logged_in(visit, begun)
+                visit.served_at = visit.served_at or now
+            case "NOPERM":
+                is_right = False in allowed
+            case "NOAUTH" | "WRONGPASS":
+                is_right = not visit.knows_users or self._may_be_shut_out(visit)
+            case _:
+                return
+        self.counts[code] += 1
+        if not is_right:
+            what = "forbidden" if code == "OK" else "allowed"
+            raise HistoryError(
+                f"{sorted(needed) or 'the login'} was {what} from {begun} to {now}, and was "
+                f"answered {code}: {visit}"
+            )
+
+    def _may_be_logged_in(self, visit: UserConnection, begun: int) -> bool:
+        if visit.name == "default":  # its first password holds for open connections too
+            return any(each.accepts(visit.password) for each in self._since(visit, begun))
+        if visit.served_at is None:
+            return any(each.accepts(visit.password) for each in self._since(visit, visit.begun))
+        return not any(
+            visit.served_at <= each.sent_at and each.acknowledged_at <= begun
+            for each in self._versions[visit.name]
+            if each.rights is None and each.acknowledged_at is not None
+        )
+
+    def _may_be_shut_out(self, visit: UserConnection) -> bool:
+        versions = self._since(visit, visit.begun)
+        if visit.name != "default" and visit.served_at is not None:
+            return any(each.rights is None for each in versions)
+        return not all(each.accepts(visit.password) for each in versions)
+
+    def note_append(self, element: str, code: str) -> None:
+        """Records the outcome that a client got for a write."""
+        if code != "UNKNOWN":
+            self._is_executed[element] = code in {"OK", "EXECUTED"}
+
+    def check_values(self, values: bytes) -> None:
+        """Checks that the final values have the executed elements, and no refused one."""
+        found = Counter(values.decode().split())
+        for element, is_executed in self._is_executed.items():
+            if found[element] != is_executed:
+                told = "executed" if is_executed else "refused"
+                raise HistoryError(f"{element} was {told}, and is there {found[element]} times")
+
+
+class AdminLogins:
+    """Makes connections that are logged in before their client gets them.
+
+    Args:
+        server_at: returns the server with an address.
+        dial: connects without a login.
+    """
+
+    def __init__(self, server_at: Callable[[str], SimulatedServer], dial: Dial) -> None:
+        self._server_at = server_at
+        self._dial = dial
+        self._early: list[ClientStream] = []
+        self._avoids_earlier_levels = False
+
+    def knows_users(self, address: str) -> bool:
+        """Whether a server has learnt that the cluster has the level of users."""
+        server = self._server_at(address)
+        node = server.node
+        if node is None or node.gateway.level < Since.USERS:
+            return False
+        return node.state.level >= Since.USERS or users_file.FILE_NAME in server.disk.files.names()
+
+    def dial(self, address: str, client: StreamClient) -> ClientStream:
+        stream = _LoggingIn(address, client, self._dial).stream
+        if not self.knows_users(address):
+            self._early.append(stream)
+            if self._avoids_earlier_levels:
+                self.avoid_earlier_levels()
+        return stream
+
+    def avoid_earlier_levels(self) -> None:
+        """From now on, ends connections to nodes that would send their commands without a user."""
+        self._avoids_earlier_levels = True
+        while self._early:
+            self._early.pop().close()
+
+
+class _LoggingIn:
+    """Sends `AUTH` on a stream, and then hands the stream to its client."""
+
+    def __init__(self, address: str, client: StreamClient, dial: Dial) -> None:
+        self._client = client
+        self._reply = b""
+        self.stream = dial(address, self)
+
+    def connected(self) -> None:
+        self.stream.send_to_server(encode_command("AUTH", "default", ADMIN_PASSWORD))
+
+    def data_received(self, data: bytes) -> None:
+        if self._reply.endswith(b"\n"):
+            self._client.data_received(data)
+            return
+        self._reply += data
+        if self._reply == b"+OK\r\n":
+            self._client.connected()
+        else:
+            assert not self._reply.endswith(b"\n"), f"the administrator is refused: {self._reply!r}"
+
+    def connection_lost(self) -> None:
+        self._client.connection_lost()
+
+
+_NAMES = ("shop", "mail")
+_CHANGE_PAUSE_US = 150_000
+_CALL_PAUSE_US = 100_000
+_DELETIONS = 0.15
+_RECONNECTS = 0.1
+
+
+class _GuardedCall(NamedTuple):
+    lines: Sequence[str]
+    needed: Rights
+    element: str = ""
+
+
+class UserScripts:
+    """The scripts of one run.
+
+    Attributes:
+        history: judges the replies.
+    """
+
+    def __init__(self, logins: AdminLogins, scheduler: Scheduler, rng: random.Random) -> None:
+        self.history = UserHistory()
+        self._logins = logins
+        self._scheduler = scheduler
+        self._rng = rng
+        self._numbers = count()
+        self._deputy = 0
+        self._failed_logins = 0
+        self._open_for_changes = rng.choice((5, 10, 30))
+
+    @property
+    def memory_in_keys(self) -> int:
+        """The memory for users, failed logins and refusals, as an equivalent number of keys."""
+        return 200 + 4 * self._failed_logins
+
+    def administer(self, _address: str) -> Script:
+        """Changes users, and at some time sets the first password.
+
+        A change without a reply could take effect at any later time. So a *deputy* user makes the
+        changes, and each connection first deletes the deputy of the one before.
+        """
+        history, deputy = self.history, f"deputy-{self._deputy + 1}"
+        replies = yield [
+            f"AUTH default {ADMIN_PASSWORD}",
+            f"ACL DELUSER deputy-{self._deputy}",
+            f"ACL SETUSER {deputy} on nopass +acl",
+            f"AUTH {deputy} any",
+        ]
+        if _code(replies) != "OK":
+            self._failed_logins += 1
+            return
+        self._deputy += 1
+        self._logins.avoid_earlier_levels()
+        while self._rng.random() > _RECONNECTS:
+            name, line, version = self._draw_change()
+            history.begin_change(name, version)
+            if _code((yield [line])) != "OK":
+                return
+            history.acknowledge_change(name, self._scheduler.now)
+            yield _CHANGE_PAUSE_US
+
+    def _draw_change(self) -> tuple[str, str, UserVersion]:
+        rng, now, counts = self._rng, self._scheduler.now, self.history.counts
+        if counts["changes"] >= self._open_for_changes and not counts["first passwords"]:
+            line = f"ACL SETUSER default >{ADMIN_PASSWORD}"
+            return "default", line, UserVersion((ADMIN_PASSWORD,), ALL_RIGHTS, now)
+        name = rng.choice(_NAMES)
+        if rng.random() < _DELETIONS:
+            return name, f"ACL DELUSER {name}", UserVersion(sent_at=now)
+        password = rng.choice([f"word-{now}", *self.history.recent_passwords(name)[-2:]])
+        rights = rng.sample(sorted(ALL_RIGHTS), rng.randint(0, len(ALL_RIGHTS)))
+        switch = rng.choice(("on", "on", "on", "on", "off"))
+        line = " ".join([f"ACL SETUSER {name} reset {switch} >{password} +@all", *rights])
+        return name, line, UserVersion((password,) * (switch == "on"), frozenset(rights), now)
+
+    def visit(self, address: str) -> Script:
+        """Logs in with a password that is or was right, or not at all, and reads and writes."""
+        rng, history, begun = self._rng, self.history, self._scheduler.now
+        name = rng.choice((*_NAMES, *_NAMES, "default"))
+        passwords = (
+            ["", "any", ADMIN_PASSWORD] if name == "default" else history.recent_passwords(name)
+        )
+        visit = UserConnection(
+            name, rng.choice(passwords or ["any"]), begun, self._logins.knows_users(address)
+        )
+        if visit.password and (code := _code((yield [f"AUTH {name} {visit.password}"]))) != "OK":
+            self._failed_logins += 1
+            history.check_reply(visit, frozenset(), code, begun=begun, now=self._scheduler.now)
+            return
+        while rng.random() > _RECONNECTS:
+            calls = [self._draw_call() for _ in range(rng.choice((1, 1, 3)))]
+            begun = self._scheduler.now
+            replies = iter((yield [line for call in calls for line in call.lines]))
+            for call in calls:
+                own = list(islice(replies, len(call.lines)))
+                code = _code(own)
+                history.check_reply(visit, call.needed, code, begun=begun, now=self._scheduler.now)
+                is_split = call.lines[0] == "MULTI" and own[0] != b"OK"
+                if call.element and not is_split:
+                    history.note_append(call.element, code)
+            yield _CALL_PAUSE_US
+
+    def _draw_call(self) -> _GuardedCall:
+        read, written = self._rng.choices(GUARDED_KEYS, k=2)
+        reads, writes = frozenset({f"%R~{read}"}), frozenset({f"%W~{written}"})
+        element = f"element-{next(self._numbers)}"
+        get, append = f"GETRANGE {read} 0 0", f"APPEND {written} {element}\n"
+        return self._rng.choice(
+            (
+                _GuardedCall([get], reads),
+                _GuardedCall([f"QUORATE.READ {read}"], reads),
+                _GuardedCall([append], writes, element),
+                _GuardedCall(["MULTI", get, append, "EXEC"], reads | writes, element),
+                _GuardedCall([f"QUORATE.EXEC 0 4 {get} 3 {append}"], reads | writes, element),
+            )
+        )
+
+
+def _code(replies: Sequence[ReceivedReply]) -> str:
+    """Returns the code of the first error, or `OK`."""
+    return next((reply.code for reply in replies if isinstance(reply, ErrorReply)), "OK")
