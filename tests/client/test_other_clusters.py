@@ -6,7 +6,7 @@ import pytest
 from tests.cli.in_process import quorate
 from tests.support.eventually import eventually
 
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.survey import check_one_cluster
 from quorate.client.connection.access import ANONYMOUS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

@@ -28,18 +28,14 @@ class CommandChannel(Protocol):
 
 
 class BackupProgress(NamedTuple):
-    """A reply to `QUORATE.BACKUP PROGRESS`.
-
-    Attributes:
-        stage: `taking`, `checking` or `ready`.
-        done: how many bytes this stage has processed.
-        size: the size of the backup; 0 while that is not known.
-        last_index: the index of the last entry that the backup covers.
-    """
+    """A reply to `QUORATE.BACKUP PROGRESS`."""
 
     stage: bytes
+    """`taking`, `checking` or `ready`."""
     done: int
+    """How many bytes this stage has processed."""
     size: int
+    """0 while it is not known."""
     last_index: int
 
 

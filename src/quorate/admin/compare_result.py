@@ -22,21 +22,17 @@ _SHOWN_DIGITS = 16
 
 
 class RoundResult:
-    """The latest round that has begun after a status of the leader.
-
-    Attributes:
-        has_begun: whether there is such a round, or the leader has proposed one.
-    """
+    """The latest round that has begun after a status of the leader."""
 
     def __init__(self, leader: NodeStatus) -> None:
         self.has_begun = False
+        """Whether there is such a round, or the leader has proposed one."""
         self._after = leader.last_index
         self._members = leader.members
         self._index = 0
         self._statuses: dict[int, NodeStatus] = {}
 
     def update(self, statuses: Sequence[NodeStatus], leader: NodeStatus | None) -> None:
-        """Records the current statuses."""
         if leader is not None:
             self._members = leader.members
         self._statuses = {

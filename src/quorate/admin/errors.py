@@ -29,12 +29,7 @@ class ExitStatus(enum.IntEnum):
 
 
 class CommandFailure(Exception):  # noqa: N818 - it also reports answers that are not errors
-    """Ends the command.
-
-    Args:
-        message: one line that says what is wrong and what to do.
-        status: the exit status.
-    """
+    """Ends the command, with one line that says what is wrong and what to do."""
 
     def __init__(self, message: str, status: ExitStatus = ExitStatus.FAILED) -> None:
         super().__init__(message)

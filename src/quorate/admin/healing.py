@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.new_member import check_new_node
+from quorate.admin.members import check_new_node
 from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
 from quorate.node.serving.state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
@@ -33,12 +33,9 @@ async def heal_member(
     """Heals a node; returns a line that says what it is now.
 
     Args:
-        leader: the cluster's leader.
         node: the node's id. If it is not a member, it is looked for at the given addresses.
         force: whether to heal it although it is not quarantined.
         learner: whether it was a learner, if an earlier attempt has removed it.
-        report: gets a line for the operator.
-        watch: called with each status of the leader while the node catches up.
     """
     cluster = await leader.status()
     server, found = await _find(leader, node, cluster)

@@ -6,9 +6,8 @@ from typing import NamedTuple
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import common_cluster, only_cluster
 from quorate.admin.requests import AdminRequest, Receipt, may_take_effect
-from quorate.admin.survey import ask_each, check_admitted, statuses_in
+from quorate.admin.survey import ask_each, check_admitted, common_cluster, only_cluster, statuses_in
 from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.ask import (
     AccessRefusedError,
@@ -34,32 +33,24 @@ _STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
 
 
 class _LeaderRoute(NamedTuple):
-    """How to reach the leader.
-
-    Attributes:
-        server: the client address to connect to. It may differ from the one that the node
-            announces, for example behind a tunnel.
-        member: the leader's id if the node at that address has to relay the command; else None.
-    """
-
     server: str
+    """The client address to connect to. It may differ from the one that the node announces, for
+    example behind a tunnel."""
     member: int | None = None
+    """The leader's id if the node at that address has to relay the command; else None."""
 
 
 class LeaderClient:
     """Sends commands to the current leader; the `AdminChannel` of the command line.
 
-    Args:
-        servers: client addresses of some of the cluster's nodes.
-        timeout_s: the time limit for all calls together, in seconds.
-        access: TLS and the login.
+    `servers` are some of the cluster's nodes. `timeout_s` is for all calls together.
     """
 
     def __init__(
         self, servers: Sequence[str], *, timeout_s: float, access: Access = ANONYMOUS
     ) -> None:
         self._access = access
-        self._may_have_ordered = False
+        self._may_have_changed = False
         self._given = tuple(servers)
         self._servers = list(servers)  # the given ones come first
         self._cluster: ClusterIdentity | None = None
@@ -176,7 +167,7 @@ class LeaderClient:
             raise CommandFailure(
                 f"this command began in cluster {known}, and now cluster {found} answers: give "
                 "--servers of one cluster only",
-                ExitStatus.OUTCOME_UNKNOWN if self._may_have_ordered else ExitStatus.FAILED,
+                ExitStatus.OUTCOME_UNKNOWN if self._may_have_changed else ExitStatus.FAILED,
             )
         if known is None or not known.identity:
             self._cluster = found or known
@@ -245,17 +236,17 @@ class LeaderClient:
                 server, *command, timeout_s=self._answer_timeout_s, access=self._access
             )
         except AccessRefusedError as error:
-            if self._may_have_ordered:
+            if self._may_have_changed:
                 raise CommandFailure(
                     f"{error}; an earlier attempt may take effect: see `quorate member list`",
                     ExitStatus.OUTCOME_UNKNOWN,
                 ) from error
             raise CommandFailure(with_advice(error), ExitStatus.NOT_EXECUTED) from error
         except NoAnswerError:
-            self._may_have_ordered = True
+            self._may_have_changed = True
             return Receipt.UNANSWERED
         if not isinstance(reply, ErrorReply):
-            self._may_have_ordered = True
+            self._may_have_changed = True
             return Receipt.ACCEPTED
         if conditions and reply.text.startswith(_STAMP_UNKNOWN):
             return await self._send(request, earlier, ())

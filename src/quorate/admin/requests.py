@@ -21,21 +21,17 @@ Watch = Callable[[NodeStatus], None]
 
 
 class AdminRequest(msgspec.Struct, frozen=True):
-    """A command for the leader, and how to recognize its effect.
-
-    Attributes:
-        arguments: the arguments of the command, without the stamp.
-        is_done: whether a status shows the effect.
-        member: the member that the request is about. A later member with that id is left alone.
-        command: the name of the command.
-        check_with: the command with which the operator can check an unconfirmed request.
-    """
+    """A command for the leader, and how to recognize its effect."""
 
     arguments: tuple[str | int, ...]
+    """Without the stamp."""
     is_done: Callable[[NodeStatus], bool]
+    """Whether a status shows the effect."""
     member: MemberStatus | None = None
+    """The member that the request is about. A later member with that id is left alone."""
     command: str = "QUORATE.MEMBER"
     check_with: str = "quorate member list"
+    """The command with which the operator can check an unconfirmed request."""
 
 
 class Receipt(enum.Enum):
@@ -125,7 +121,6 @@ def removal(member: MemberStatus, *, force: bool = False, new_data_id: str = "")
     """Removes a member, but no later one with its id.
 
     Args:
-        member: the member, from a status.
         force: whether to remove it even if the others have no majority that can be reached.
         new_data_id: the data id of the node that replaces the member, if there is one. If it is a
             member already, an earlier attempt has removed the old one.

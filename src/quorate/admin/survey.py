@@ -1,46 +1,53 @@
-"""Asks all nodes of a cluster for their status, some of them through other nodes."""
+"""Asks the nodes of a cluster for their status, and keeps a command to one cluster.
+
+A member that this machine cannot reach is asked through the others. Given nodes of several clusters
+are an error. A node of another cluster at the address of a member is left out.
+"""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+import contextlib
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import combinations
 from typing import NamedTuple
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure
-from quorate.admin.one_cluster import common_cluster, only_cluster
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (
     AccessRefusedError,
     NoAnswerError,
+    ServerConnection,
     ask_status,
+    cluster_of,
     leader_among,
     read_status,
 )
+from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
-from quorate.wire.cluster_identity import ClusterIdentity
+from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
+
+_FOUNDED_TWICE = (
+    ". If these nodes are meant to be one cluster, it was founded twice: `quorate explain` with "
+    "one of them says what to do"
+)
+_ANSWER_TIMEOUT_S = 0.5
+"""A node that hangs delays the command by this much."""
 
 
 class Survey(NamedTuple):
-    """The status of a cluster's nodes.
-
-    Attributes:
-        statuses: the statuses of the nodes that have answered, ordered by id.
-        errors: why this machine cannot reach the other nodes, by their addresses.
-    """
+    """The status of a cluster's nodes."""
 
     statuses: list[NodeStatus]
+    """Of the nodes that have answered, by id."""
     errors: dict[str, str]
+    """Why this machine cannot reach the other nodes, by their addresses."""
 
 
 async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) -> Survey:
-    """Asks the given nodes and all members that they know.
+    """Asks the given nodes and all members that they know; `timeout_s` is for each answer.
 
     Statuses are told apart by data id, not by node id: a member that has lost its data, or was
     replaced, shares its id with another node.
-
-    Args:
-        servers: client addresses.
-        timeout_s: how long to wait for each answer.
-        access: TLS and the login.
     """
     found: dict[str, NodeStatus] = {}
     reachable: list[str] = []
@@ -129,3 +136,69 @@ def check_admitted(answers: Sequence[Answer]) -> None:
     refusals = [answer for answer in answers if isinstance(answer, AccessRefusedError)]
     if refusals and not any(statuses_in(answers)):
         raise CommandFailure(with_advice(refusals[0]))
+
+
+# --------------------------------------------------------------------- one cluster
+
+
+def common_cluster(given: Iterable[NodeStatus | None]) -> ClusterIdentity | None:
+    """Returns the cluster that the given nodes belong to; None if none has answered.
+
+    Raises:
+        CommandFailure: they belong to several clusters.
+    """
+    return _common({f"node {s.id} at {s.client_address}": cluster_of(s) for s in given if s})
+
+
+def only_cluster(
+    cluster: ClusterIdentity | None, statuses: Iterable[NodeStatus | None]
+) -> list[NodeStatus]:
+    """Drops nodes of other clusters: one may run at the address of a former member."""
+    return [s for s in statuses if s and cluster and cluster.matches(cluster_of(s))]
+
+
+def check_one_cluster(servers: Sequence[str], access: Access) -> tuple[str, ...]:
+    """Raises `CommandFailure` if nodes of several clusters answer. It needs no permission.
+
+    Returns:
+        The addresses in the order in which to try them. Silent nodes come last: they
+        may hang, or belong to another cluster.
+    """
+
+    async def ask_all() -> list[ClusterIdentity | None]:
+        return await asyncio.gather(*(_ask_cluster(server, access) for server in servers))
+
+    if len(servers) == 1:
+        return tuple(servers)
+    answers = zip(servers, asyncio.run(ask_all()), strict=True)
+    clusters = {server: cluster for server, cluster in answers if cluster is not None}
+    _common(clusters)
+    return tuple(sorted(servers, key=lambda server: server not in clusters))
+
+
+async def _ask_cluster(server: str, access: Access) -> ClusterIdentity | None:
+    connection = ServerConnection(server, access, timeout_s=_ANSWER_TIMEOUT_S)
+    with contextlib.closing(connection), contextlib.suppress(NoAnswerError):
+        await connection.open()
+        for command in CLUSTER_QUERIES:
+            connection.submit(command)
+            if not isinstance(reply := await connection.next_reply(), ErrorReply):
+                answer = parse_identity_reply(reply)
+                return None if answer is None else answer.cluster
+    return None
+
+
+def _common(clusters: Mapping[str, ClusterIdentity]) -> ClusterIdentity | None:
+    """Returns the one cluster of all nodes; the keys describe the nodes for the error message."""
+    if all(one.matches(other) for one, other in combinations(clusters.values(), 2)):
+        return max(clusters.values(), key=lambda cluster: cluster.identity, default=None)
+    shown = {(each.cluster_id, each.identity): node for node, each in clusters.items()}
+    has_one_name = len({name for name, _ in shown}) < len(shown)
+    nodes = [
+        f"{node} belongs to cluster {clusters[node] if has_one_name else name}"
+        for (name, _), node in sorted(shown.items())
+    ]
+    raise CommandFailure(
+        f"{', '.join(nodes)}: give --servers of one cluster only"
+        + (_FOUNDED_TWICE if has_one_name else "")
+    )

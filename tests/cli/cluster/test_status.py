@@ -4,8 +4,7 @@ import io
 
 import pytest
 
-from quorate.cli.cluster.node_reports import NodeReport
-from quorate.cli.cluster.status import advice_on_level, describe_builds, print_tables
+from quorate.cli.cluster.status import NodeReport, advice_on_level, describe_builds, print_tables
 from quorate.cli.common.formatting import format_bytes, format_share
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.status import SnapshotProgress

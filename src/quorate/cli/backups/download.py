@@ -22,8 +22,7 @@ from quorate.admin.backup_client import (
     prepare_backup,
 )
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import check_one_cluster, common_cluster
-from quorate.admin.survey import Answer, ask_each, statuses_in
+from quorate.admin.survey import Answer, ask_each, check_one_cluster, common_cluster, statuses_in
 from quorate.archive.names import format_date
 from quorate.cli.common.formatting import format_bytes, format_share
 from quorate.cli.common.output_file import OutputFile

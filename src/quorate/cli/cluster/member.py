@@ -12,8 +12,7 @@ import msgspec
 
 from quorate.admin.healing import heal_member
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.member_steps import rejoin_member, remove_member, transfer_leadership
-from quorate.admin.new_member import check_new_node
+from quorate.admin.members import check_new_node, rejoin_member, remove_member, transfer_leadership
 from quorate.admin.requests import (
     LEVEL_RAISE,
     Watch,

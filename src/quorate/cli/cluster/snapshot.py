@@ -8,7 +8,7 @@ import click
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.survey import check_one_cluster
 from quorate.cli.cluster.status import format_progress
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.default_servers import servers_to_change

@@ -11,13 +11,13 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey, survey
-from quorate.admin.upgrade_obstacles import same_leader
-from quorate.admin.upgrade_verdict import (
+from quorate.admin.upgrade import (
     MemberReport,
     Release,
     UpgradeVerdict,
     judge,
     offered_level,
+    same_leader,
 )
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table

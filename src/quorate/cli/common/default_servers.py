@@ -10,8 +10,13 @@ import click
 from click.core import ParameterSource
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import common_cluster
-from quorate.admin.survey import ask_each, best_informed, check_admitted, statuses_in
+from quorate.admin.survey import (
+    ask_each,
+    best_informed,
+    check_admitted,
+    common_cluster,
+    statuses_in,
+)
 from quorate.client.connection.access import Access
 from quorate.client.connection.environment import SERVERS_VARIABLE
 from quorate.protocol.addresses import DEFAULT_SERVERS, is_loopback, parse_address

@@ -13,7 +13,7 @@ import click
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.clerks import warnings_on_stderr
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Seconds, WholeNumber

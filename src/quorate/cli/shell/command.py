@@ -15,7 +15,7 @@ import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.shell.connection import ShellConnection, ShellReply
 from quorate.cli.shell.editing import line_editor

@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.admin.one_cluster import check_one_cluster
+from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.default_servers import servers_to_change
 from quorate.cli.common.parameters import Directory, Seconds, Size

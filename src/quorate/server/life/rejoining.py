@@ -22,8 +22,7 @@ from collections.abc import Callable, Iterator
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.member_steps import rejoin_member
-from quorate.admin.new_member import START_ADVICE, check_new_node
+from quorate.admin.members import START_ADVICE, check_new_node, rejoin_member
 from quorate.client.connection.access import Access
 from quorate.node.cluster.peer_rules import reports_lost_data
 from quorate.raft.configuration import Member

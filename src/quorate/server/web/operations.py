@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.new_member import why_not_addable
+from quorate.admin.members import why_not_addable
 from quorate.admin.requests import (
     AdminRequest,
     Receipt,

@@ -10,8 +10,7 @@ from tests.support.running import error_of
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
-from quorate.admin.member_steps import was_heard_between
-from quorate.admin.new_member import check_new_node
+from quorate.admin.members import check_new_node, was_heard_between
 
 
 @pytest.mark.parametrize("command", ["add", "rejoin"])

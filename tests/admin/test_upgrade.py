@@ -8,7 +8,7 @@ from tests.node.cluster import Cluster as Nodes
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey
-from quorate.admin.upgrade_verdict import Release, judge
+from quorate.admin.upgrade import Release, judge
 from quorate.protocol.status import FindingStatus, LinkStatus, SnapshotProgress
 from quorate.wire.announcement import LEVELS, Levels
 
