@@ -16,7 +16,7 @@ from benchmarks.harness.systems.other_systems import Redis
 from benchmarks.harness.turns import started
 
 from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
-from quorate.runtime.memory import resident_bytes
+from quorate.runtime.process import resident_bytes
 
 
 def commands(kind: str, size: int, keys: int) -> Iterator[list[bytes]]:

@@ -37,6 +37,7 @@ _MOVED = {
     "runtime.handles.places": "client.clerk.handles.geo",
     "runtime.handles.sorted_sets": "client.clerk.handles.sorted_sets",
     "runtime.redis_py.errors": "client.redis_py.errors",
+    "server.errors": "server.config",
     "server.replicated_machine": "embedded.replicated_machine",
     "wire.resp_guard": "wire.resp_limits",
     "wire.resp_large": "wire.resp_limits",

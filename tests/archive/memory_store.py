@@ -3,8 +3,7 @@
 import contextlib
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
-from quorate.runtime.stores.content import pieces_of
-from quorate.runtime.stores.names import is_folder, is_name
+from quorate.runtime.stores.objects import is_folder, is_name, pieces_of
 from quorate.storage.readables import ReadableBytes
 
 

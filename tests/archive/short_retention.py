@@ -6,7 +6,7 @@ from pathlib import Path
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.serve import options as serve_options
 from quorate.runtime.stores.folder import FolderStore
-from quorate.server.archiving.settings import ArchiveSettings
+from quorate.server.config import ArchiveSettings
 
 
 class LockableStore(FolderStore):

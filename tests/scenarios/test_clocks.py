@@ -75,20 +75,20 @@ def test_no_module_reads_the_wall_clock():
     assert read == {
         # For the lines of a log, and for the time at which a torture began.
         *{
-            ("server/process/background_output.py", "time"),
-            ("server/process/log_lines.py", "from datetime"),
+            ("server/process/output.py", "time"),
+            ("server/process/output.py", "from datetime"),
         },
         ("testing/torture/command.py", "from datetime"),
         # For the dates of certificates.
         *{
             (f"runtime/tls/{name}.py", "from datetime")
-            for name in ("certificate_authority", "certificate_statuses", "diagnosis")
+            for name in ("certificate_authority", "chains")
         },
         ("node/findings/files.py", "from datetime"),
         ("cli/cluster/status.py", "from datetime"),
         # These only format and parse the dates of an archive.
         *{("archive/names.py", "from datetime"), ("cli/common/point_in_time.py", "from datetime")},
-        ("runtime/stores/s3_client.py", "from datetime"),
+        ("runtime/stores/s3.py", "from datetime"),
         ("runtime/files/unpacking.py", "mktime"),  # converts the date of a file in a zip file
         # To tell a process from another one of the same boot, on a copy of its directory; and for
         # the date, which only a majority of the clocks can move.

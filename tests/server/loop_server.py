@@ -14,12 +14,12 @@ from quorate.raft.messages import TimeoutNow
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.server.clients.connection import ClientProtocol
+from quorate.server.clients.spool import SpoolSpace
 from quorate.server.disk.log_writer import LogWriter
 from quorate.server.disk.snapshot_worker import SnapshotWorker
 from quorate.server.driver import Driver
-from quorate.server.ports.client_protocol import ClientProtocol
-from quorate.server.ports.peer_links import PeerLinks
-from quorate.server.ports.spool import SpoolSpace
+from quorate.server.peers.links import PeerLinks
 from quorate.wire.peer_hello import Hello
 
 QUICK = Settings(election_timeout_us=100_000, heartbeat_interval_us=20_000)
@@ -97,7 +97,7 @@ class _WatchedFile:
 
 
 class LoopServer:
-    """A node on the event loop of the test, put together as `server.running_node` does it.
+    """A node on the event loop of the test, put together as `RunningNode` does it.
 
     Args:
         store: its data directory.

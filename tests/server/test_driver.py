@@ -13,8 +13,8 @@ import pytest
 
 from quorate.node.limits import NodeLimits
 from quorate.server import driver
+from quorate.server.clients.clients import SLICE_BYTES
 from quorate.server.disk.log_writer import SLOW_SYNC_S
-from quorate.server.ports.clients import SLICE_BYTES
 from quorate.storage.errors import DiskFailedError, DiskFullError, StorageError
 from quorate.wire.resp_client import encode_command
 
@@ -278,7 +278,7 @@ def test_long_replies_that_wait_for_their_turn_come_in_order_and_before_the_end(
     new_server: NewServer, run_on_loop: Run, monkeypatch: pytest.MonkeyPatch, *, ends: bool
 ) -> None:
     """All at once they kept a node from its peers for a third of a second."""
-    monkeypatch.setattr("quorate.server.ports.client_output.REPLY_TIME_US", 0)
+    monkeypatch.setattr("quorate.server.clients.clients.REPLY_TIME_US", 0)
     turns = 0
     turn = driver.Driver._run_turn  # noqa: SLF001
 

@@ -4,7 +4,7 @@ Threads that get their results together make their next calls one after the othe
 runs at a time. If the node began with the first call, the threads would split into many groups, and
 each would cost a round of messages and syncs. So the last of them wakes the loop, or a timer does
 when calls stop arriving. With 50 threads, that makes batches almost twice as large.
-`server.batcher` does this for clients on the network.
+`server.batching` does this for clients on the network.
 
 For the same reason the loop wakes only the first few of them, and each wakes another one. Woken all
 at once, they would go back to sleep at the interpreter's lock. With 50 threads, that saves 40 % of
@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 import uvloop
 
 from quorate.embedded.link import NodeLink
-from quorate.server.batcher import FEW_CLIENTS
+from quorate.server.batching import FEW_CLIENTS
 
 ResultT = TypeVar("ResultT")
 Work = Callable[[], Coroutine[Any, Any, None]]

@@ -11,10 +11,10 @@ from quorate.embedded.pauses import PauseWatch
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.replica.failures import ApplyError
+from quorate.runtime.background import running_tasks
 from quorate.server.config import ServerConfig
 from quorate.server.life.cycle import LifeCycle
-from quorate.server.running_node import RunningNode
-from quorate.server.tasks import running_tasks
+from quorate.server.life.running_node import RunningNode
 
 _log = logging.getLogger("quorate")
 

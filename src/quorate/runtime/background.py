@@ -1,9 +1,13 @@
-"""Slow work in threads that do not keep the process alive."""
+"""Work in the background: tasks that report their errors, and threads for slow work.
+
+No thread of this module keeps the process alive.
+"""
 
 import asyncio
+import contextlib
 import threading
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from itertools import islice
@@ -84,3 +88,22 @@ def map_ahead(
         result = pending.popleft().result()
         pending.extend(islice(started, 1))
         yield result
+
+
+@contextlib.contextmanager
+def running_tasks(*coroutines: Coroutine[None, None, None]) -> Iterator[None]:
+    """Runs coroutines as tasks, and cancels them when the context is left."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    for task in tasks:
+        task.add_done_callback(report_failure)
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+
+
+def report_failure(task: asyncio.Task[None]) -> None:
+    """A done callback that passes a task's error to the event loop, without awaiting the task."""
+    if not task.cancelled():
+        task.result()

@@ -1,20 +1,83 @@
-"""How a node is started, as a server or inside a program."""
+"""How a node is started, as a server or inside a program: its options and its environment."""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Protocol
 
 import msgspec
 
+from quorate.archive.object_store import ObjectStore
 from quorate.client.connection.access import Access
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
-from quorate.runtime.memory import UNKNOWN_MEMORY, Memory
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.runtime.process import UNKNOWN_MEMORY, Memory, cgroup_limit
 from quorate.runtime.tls_settings import TlsSettings
-from quorate.server.archiving.settings import ArchiveSettings
-from quorate.server.errors import StartError, WrongDirectoryError
-from quorate.server.file_checks.next_start import NextStart
+from quorate.server.ports.listening import UnixSocketSettings
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.ports.unix_socket import UnixSocketSettings
+from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
+
+DEFAULT_PERIOD_S = 1.0
+"""The time between two writes of the writer."""
+
+
+class StartError(Exception):
+    """The node cannot start; the text says what is wrong and what to do."""
+
+
+class ClusterExistsError(StartError):
+    """The node has no data and was to found a cluster, but that cluster exists already.
+
+    Attributes:
+        servers: the client addresses of the members that were asked.
+    """
+
+    def __init__(self, text: str, servers: tuple[str, ...]) -> None:
+        super().__init__(text)
+        self.servers = servers
+
+
+class WrongDirectoryError(StartError, ValueError):
+    """A program has given its node the directory of another node or cluster."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ArchiveSettings:
+    """The options of an archive.
+
+    Attributes:
+        store: has a folder for each cluster.
+        hold_bytes: how much of its log a node keeps for an archive that is behind.
+        keep_ms: points in time of this age stay restorable; None to remove nothing.
+        period_s: the time between two writes, unless a full piece is ready sooner.
+    """
+
+    store: ObjectStore
+    hold_bytes: int = 0
+    keep_ms: int | None = None
+    period_s: float = DEFAULT_PERIOD_S
+
+
+class NextStart(Protocol):
+    """The options from the last reading of their files that succeeded.
+
+    Attributes:
+        tls: None for plain text.
+        admin_password: None if there is none.
+    """
+
+    tls: TlsSettings | None
+    admin_password: bytes | None
+
+    def find_problem(self, identity: Identity) -> str:
+        """Reads the options again; returns why the node would not start with them, or "".
+
+        It may block.
+        """
 
 
 class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -139,3 +202,33 @@ def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
         raise WrongDirectoryError(
             f"{config.data_dir} belongs to a key/value server: give this node its own directory"
         )
+
+
+class OpenDisk(Protocol):
+    """Opens a data directory for this process alone."""
+
+    def __call__(self, path: str, *, create: bool) -> AbstractContextManager[Disk]:
+        """Opens the directory until the context is left; `create` makes it if there is none."""
+        ...
+
+
+def _unchanged(_node: NodeId, address: str) -> str:
+    return address
+
+
+class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
+    """The disk, the network and the cgroups of a server; by default the real ones.
+
+    Attributes:
+        open_disk: opens its data directory.
+        connect_address: takes a node and the address of one of its peers, `HOST:PORT`. Returns the
+            address through which the node reaches that peer.
+        read_cgroup_limit: returns the present limit of its cgroups on memory; None for none.
+    """
+
+    open_disk: OpenDisk = DirectoryDisk
+    connect_address: Callable[[NodeId, str], str] = _unchanged
+    read_cgroup_limit: Callable[[], int | None] = cgroup_limit
+
+
+REAL_ENVIRONMENT = ServerEnvironment()

@@ -3,12 +3,13 @@
 Everything that arrives in one pass of the event loop is fed to the node first. Then one *turn* of
 the driver drains the node: messages are sent, one write goes to the log, replies are sent. So
 requests that arrive together cost one round of messages, one write and one sync. While clients are
-sending, their requests wait briefly, to form a batch (`server.batcher`). A follower without clients
-does only the urgent part of most turns (`server.postponer`).
+sending, their requests wait briefly, to form a batch (`Batcher`). A follower without clients
+does only the urgent part of most turns (`Postponer`).
 """
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Callable
 from typing import Final, Protocol
 
@@ -21,15 +22,14 @@ from quorate.protocol.replies import Reply
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
+from quorate.raft.server_state import ServerState
 from quorate.replica.ready import ReplicaReady
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
-from quorate.server.batcher import Batcher
-from quorate.server.disk.backup_worker import BackupWorker
-from quorate.server.leadership_log import LeadershipLog
-from quorate.server.ports.clients import Clients
+from quorate.server.batching import Batcher, Postponer
+from quorate.server.clients.clients import Clients
+from quorate.server.disk.snapshot_worker import BackupWorker
+from quorate.server.peers.queries import RelayClient
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.ports.relay_client import RelayClient
-from quorate.server.postponer import Postponer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
 from quorate.wire.peer_hello import Hello
 
@@ -42,6 +42,8 @@ Idle clients may not notice the end of the connection.
 """
 SHORTEST_TIMER_US: Final = 1_000
 """uvloop rounds a shorter delay to 0, and the node would run turn after turn until it is over."""
+
+log = logging.getLogger("quorate")
 
 
 class Peers(Protocol):
@@ -500,3 +502,28 @@ class Driver:
         if not self._stopped:
             self._replica.wake(monotonic_us())
             self._schedule_turn()
+
+
+class LeadershipLog:
+    """Logs the leader whenever it has changed."""
+
+    def __init__(self, raft: ServerState) -> None:
+        self._raft = raft
+        self._me = raft.me
+        self._logged_term = raft.current_term
+        self._logged_leader: NodeId | None = None
+
+    def note(self) -> None:
+        """Logs what has changed since the last call."""
+        term, leader = self._raft.current_term, self._raft.leader
+        if leader == self._logged_leader and (leader is None or term == self._logged_term):
+            return
+        if self._logged_leader == self._me:
+            log.warning("node %d lost the leadership of term %d", self._me, self._logged_term)
+        if leader == self._me:
+            log.info("node %d became leader of term %d", self._me, term)
+        elif leader is not None:
+            log.info("node %d follows node %d, the leader of term %d", self._me, leader, term)
+        elif self._logged_leader != self._me:
+            log.info("node %d hears no leader any more", self._me)
+        self._logged_term, self._logged_leader = term, leader

@@ -14,8 +14,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.stores.retries import Patience
-from quorate.runtime.stores.s3 import PART_BYTES
-from quorate.runtime.stores.s3_client import content_md5
+from quorate.runtime.stores.s3 import PART_BYTES, content_md5
 from quorate.storage.readables import ReadableBytes
 
 pytestmark = pytest.mark.long

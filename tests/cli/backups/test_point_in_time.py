@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
 from quorate.restore.points_in_time import PointInTime
-from quorate.server.process.log_lines import json_line, text_line
+from quorate.server.process.output import json_line, text_line
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
 AT_S = 1_798_203_780

@@ -15,8 +15,8 @@ from quorate.compilation import advice_on_speed
 from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.runtime.memory import find_memory
 from quorate.runtime.net.local_ports import free_ports
+from quorate.runtime.process import find_memory
 from quorate.storage.store import Store
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.announcement import LEVELS

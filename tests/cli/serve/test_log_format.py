@@ -9,7 +9,7 @@ import pytest
 from tests.support.running import HANG_S, QUORATE, Lines, quorate
 
 from quorate.runtime.net.local_ports import free_ports
-from quorate.server.process.log_lines import json_line, text_line
+from quorate.server.process.output import json_line, text_line
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -14,7 +14,7 @@ from quorate.cli.serve.options import ServeOptions, fitted_server_config, server
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
-from quorate.server.ports.unix_socket import UnixSocketSettings
+from quorate.server.ports.listening import UnixSocketSettings
 
 MEMBERS = (
     "1=127.0.0.1:8001,127.0.0.1:7001",

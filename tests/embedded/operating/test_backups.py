@@ -6,8 +6,7 @@ from tests.embedded.shelf import Shelf
 
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.server.config import ServerConfig, check_identity
-from quorate.server.errors import StartError
+from quorate.server.config import ServerConfig, StartError, check_identity
 from quorate.storage.identity import load_identity
 from quorate.storage.store import Store
 

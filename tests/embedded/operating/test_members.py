@@ -5,8 +5,8 @@ from tests.embedded.shelf import Shelf
 
 from quorate import NodeStoppedError
 from quorate.runtime.clock import monotonic_us
-from quorate.server.errors import StartError
-from quorate.server.ports.peer_links import LONGEST_BACKOFF_S
+from quorate.server.config import StartError
+from quorate.server.peers.links import LONGEST_BACKOFF_S
 
 pytestmark = pytest.mark.long
 

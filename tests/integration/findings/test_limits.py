@@ -13,8 +13,8 @@ pytestmark = pytest.mark.processes
 IN_MADE_UP_CGROUP = """
 import pathlib, sys
 from quorate.cli.main import main
-from quorate.runtime.memory import cgroup_limit
-from quorate.server.environment import ServerEnvironment
+from quorate.runtime.process import cgroup_limit
+from quorate.server.config import ServerEnvironment
 
 root = pathlib.Path(sys.argv.pop(1))
 main(ServerEnvironment(read_cgroup_limit=lambda: cgroup_limit(root)))

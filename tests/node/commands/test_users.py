@@ -12,7 +12,7 @@ from quorate.node.auth.failed_logins import FREE_FAILURES
 from quorate.node.authorizer import FREE_REFUSALS, MAX_WAITING_UNAUTHENTICATED, REFUSALS_PER_S
 from quorate.node.limits import NodeLimits
 from quorate.replica.settings import SnapshotSettings
-from quorate.server.ports.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
+from quorate.server.clients.clients import UNAUTHENTICATED_SLICE_BYTES, Clients
 from quorate.wire.announcement import LEVELS, Levels
 
 

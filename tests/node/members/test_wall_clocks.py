@@ -20,7 +20,7 @@ def cluster():
 
 
 def read_clocks(cluster):
-    """Does what `server.life.clock_exchange` does."""
+    """Does what `server.peers.queries` does."""
     for asking in cluster.up:
         for asked in cluster.up:
             date_ms = asked.node.level.dates.date_as_leader(cluster.now) or 0

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from tests.runtime.tls.pki import make
 
-from quorate.runtime.tls.certificate_statuses import certificate_statuses
+from quorate.runtime.tls.chains import certificate_statuses
 from quorate.runtime.tls_settings import TlsFiles
 
 FILES = TlsFiles(Path("ca.crt"), Path("node.crt"), Path("node.key"), None)

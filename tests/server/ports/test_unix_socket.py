@@ -15,8 +15,7 @@ from tests.support.cluster import QUICK_ELECTION
 
 from quorate.node.auth.failed_logins import FREE_FAILURES, FailedLogins
 from quorate.protocol.addresses import unix_address
-from quorate.server.ports.listening import CannotListenError
-from quorate.server.ports.unix_socket import UnixListener, UnixSocketSettings
+from quorate.server.ports.listening import CannotListenError, UnixListener, UnixSocketSettings
 from quorate.tools.local_cluster.cluster import LocalCluster
 
 

@@ -7,10 +7,15 @@ import pytest
 import uvloop
 
 from quorate.runtime.net.local_ports import free_ports
-from quorate.server.ports.limits import http_connection_limit
-from quorate.server.web.http_connection import MAX_BODY_BYTES, MAX_HEAD_BYTES, MAX_HEADERS
-from quorate.server.web.messages import Download, HttpResponse, text_response
-from quorate.server.web.port import serving_http
+from quorate.server.web.http_connection import (
+    MAX_BODY_BYTES,
+    MAX_HEAD_BYTES,
+    MAX_HEADERS,
+    Download,
+    HttpResponse,
+    text_response,
+)
+from quorate.server.web.port import http_connection_limit, serving_http
 
 LAST = b"GET /last HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
 

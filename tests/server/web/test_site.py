@@ -5,9 +5,9 @@ import base64
 import pytest
 from tests.server.web.site import contend, encoded
 
-from quorate.server.web.coordination import SHOWN_CONTENDERS, SHOWN_LOCKS, SHOWN_TEXT_BYTES
+from quorate.server.web.api_call import MAX_REPLY_BYTES
 from quorate.server.web.keys import SHOWN_ELEMENT_BYTES, SHOWN_STRING_BYTES
-from quorate.server.web.node_client import MAX_REPLY_BYTES
+from quorate.server.web.views import SHOWN_CONTENDERS, SHOWN_LOCKS, SHOWN_TEXT_BYTES
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -25,8 +25,8 @@ from quorate.cli.common.formatting import format_bytes
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
+from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
 from quorate.runtime.files.local_file import LocalFile
-from quorate.runtime.files.temporary import TemporaryFolderError, temporary_folder
 
 _COMPRESSED = (".gz", ".tgz", ".bz2", ".xz", ".zst", ".zip")
 _STANDARD_OUTPUT = ("-", "/dev/stdout")

@@ -6,7 +6,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.object_store import NoSuchObjectError, ObjectStore
 from quorate.cli.common.progress_line import print_warning
 from quorate.runtime.stores.location import open_store
-from quorate.runtime.stores.names import is_name
+from quorate.runtime.stores.objects import is_name
 from quorate.runtime.stores.retries import Patience
 
 STORE_TIMEOUT_S = 300.0

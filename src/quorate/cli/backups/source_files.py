@@ -26,11 +26,10 @@ from quorate.runtime.files.data_directory import (
     packed_files,
     unpacked_name,
 )
-from quorate.runtime.files.free_space import free_bytes
+from quorate.runtime.files.directories import free_bytes, temporary_folder
 from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
-from quorate.runtime.files.temporary import temporary_folder
 from quorate.runtime.files.unpacking import (
     CONTAINERS,
     Unpacked,

@@ -35,8 +35,8 @@ from quorate.runtime.files.data_directory import (
     find_below,
     naming_misplaced_data,
 )
+from quorate.runtime.files.directories import TemporaryFolderError
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.runtime.files.temporary import TemporaryFolderError
 from quorate.runtime.stores.folder import FolderStore
 from quorate.storage.backup_reader import BackupContents
 from quorate.storage.disk import Readable

@@ -11,7 +11,7 @@ import click
 
 from quorate.admin.errors import ExitStatus
 from quorate.raft.configuration import MAX_NODE_ID
-from quorate.runtime.files.directory_names import directory_name_problem
+from quorate.runtime.files.directories import directory_name_problem
 
 
 def show_help_without_command(ctx: click.Context) -> None:

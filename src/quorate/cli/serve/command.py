@@ -39,10 +39,7 @@ from quorate.replica.machines.versions import IncompatibleClassError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
-from quorate.server.archiving.settings import DEFAULT_PERIOD_S
-from quorate.server.config import ServerConfig
-from quorate.server.environment import ServerEnvironment
-from quorate.server.errors import StartError
+from quorate.server.config import DEFAULT_PERIOD_S, ServerConfig, ServerEnvironment, StartError
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.memory_tuning import make_threads_small
 from quorate.server.serve import run_server

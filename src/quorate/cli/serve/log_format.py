@@ -15,8 +15,12 @@ from typing import TextIO
 import click
 
 from quorate.runtime.clock import wall_clock_ms
-from quorate.server.process.background_output import write_output_in_background
-from quorate.server.process.log_lines import LineFormat, json_line, text_line
+from quorate.server.process.output import (
+    LineFormat,
+    json_line,
+    text_line,
+    write_output_in_background,
+)
 
 LOG_FORMATS: dict[str, LineFormat] = {"text": text_line, "json": json_line}
 IS_RUNNING = "quorate.is_running"

@@ -7,7 +7,7 @@ import click
 
 from quorate.runtime.clock import monotonic_us
 from quorate.server.config import ServerConfig, check_identity
-from quorate.server.file_checks.data_directory import why_not_own
+from quorate.server.file_checks import why_not_own
 from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.identity import Identity
 

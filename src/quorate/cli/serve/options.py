@@ -30,18 +30,12 @@ from quorate.protocol.addresses import (
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.runtime.files.directory_names import directory_name_problem
-from quorate.runtime.memory import (
-    Memory,
-    cgroup_limit,
-    find_memory_without_cgroup,
-    within_cgroup,
-)
+from quorate.runtime.files.directories import directory_name_problem
+from quorate.runtime.process import Memory, cgroup_limit, find_memory_without_cgroup, within_cgroup
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
-from quorate.server.archiving.settings import ArchiveSettings
-from quorate.server.config import ServerConfig
-from quorate.server.ports.unix_socket import MAX_PATH_BYTES, UnixSocketSettings
+from quorate.server.config import ArchiveSettings, ServerConfig
+from quorate.server.ports.listening import MAX_PATH_BYTES, UnixSocketSettings
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
 DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024

@@ -18,7 +18,7 @@ from quorate.cli.common.node_options import ConfigError, read_address
 from quorate.cli.common.parameters import variables_of
 from quorate.cli.serve.options import ADMIN_PASSWORD_VARIABLE
 from quorate.protocol.addresses import DEFAULT_HOST, DEFAULT_SERVERS
-from quorate.runtime.files.ignored_directory import make_ignored_directory
+from quorate.runtime.files.directories import make_ignored_directory
 from quorate.runtime.net.local_ports import is_free
 from quorate.server.config import ServerConfig
 from quorate.storage.errors import StorageError

@@ -18,8 +18,8 @@ from quorate.cli.backups.sources import (
 )
 from quorate.client.connection.access import Access
 from quorate.restore.points_in_time import PointInTime
+from quorate.runtime.files.directories import temporary_folder
 from quorate.runtime.files.system_errors import cause_of
-from quorate.runtime.files.temporary import temporary_folder
 from quorate.storage.snapshot_file import read_sections
 from quorate.transfer.records import Record, SourceError
 from quorate.transfer.snapshot import records_of

@@ -21,8 +21,8 @@ from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.cli.transfer.import_console import ImportConsole
 from quorate.cli.transfer.import_source import Server, parse_source
 from quorate.client.connection.access import Access, client_context, read_password
+from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
 from quorate.runtime.files.system_errors import cause_of
-from quorate.runtime.files.temporary import TemporaryFolderError, temporary_folder
 from quorate.tools.importing.clocks import check_date, warn_if_own_clock_differs
 from quorate.tools.importing.files import FileImport
 from quorate.tools.importing.following.live import LiveImport

@@ -25,9 +25,9 @@ from quorate.client.drivers.notices import silence_notices
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES
 from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.replica.settings import NEVER
-from quorate.runtime.memory import find_memory
+from quorate.runtime.process import find_memory
 from quorate.runtime.stores.location import open_store
-from quorate.server.process.background_output import write_output_in_background
+from quorate.server.process.output import write_output_in_background
 from quorate.server.process.signals import handle_signals
 from quorate.tools.local_cluster.cluster import HTTP_PORT_DISTANCE, LocalCluster
 from quorate.tools.local_cluster.cluster_file import (

@@ -1,7 +1,7 @@
 """Findings about a node's disk and snapshots.
 
 A sync that hangs on the event loop stops the whole node. The leader then reports `follower-silent`,
-and `server.life.finding_log` logs `disk-hangs` from a thread.
+and `server.life.upkeep` logs `disk-hangs` from a thread.
 """
 
 from collections.abc import Iterator

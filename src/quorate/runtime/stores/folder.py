@@ -21,8 +21,7 @@ from typing import TypeVar
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.files.system_errors import explained
-from quorate.runtime.stores.content import pieces_of
-from quorate.runtime.stores.names import is_folder, is_name
+from quorate.runtime.stores.objects import is_folder, is_name, pieces_of
 from quorate.storage.disk import Readable
 
 PathT = TypeVar("PathT", str, Path)

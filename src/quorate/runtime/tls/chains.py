@@ -1,20 +1,45 @@
-"""Parses a node's certificates and revocation lists, and follows the signatures between them."""
+"""A node's chain of certificates: its signatures, when it expires, and why it was refused.
 
+OpenSSL decides whether a certificate is good. It says "certificate has expired" for any certificate
+of the chain, and "unable to get local issuer certificate" for four different mistakes. `Diagnosis`
+only tells them apart.
+"""
+
+import ssl
 import warnings
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.x509.oid import ExtendedKeyUsageOID
+from msgspec.structs import replace
 
-from quorate.runtime.tls.pem import Block
-from quorate.runtime.tls_settings import CertificateError
+from quorate.protocol.status import EXPIRY_WARNING_MS, CertificateStatus
+from quorate.runtime.tls.failures import Distrust, advice_on_distrust
+from quorate.runtime.tls.loading import Block
+from quorate.runtime.tls_settings import CertificateError, TlsFiles
 
 DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
 """What `cryptography` raises for a damaged file. It parses a name only when that is used."""
 
 # Some old roots in the usual bundles have the serial number 0, which an operator cannot change.
 warnings.filterwarnings("ignore", "Parsed a .*serial number", module=__name__)
+
+_LAST_SHARE = 5
+"""Agents renew with a third or a quarter of the lifetime left, so the last fifth is overdue."""
+_LONGEST_AUTOMATIC = timedelta(days=3)
+"""A certificate of `quorate cert` that lasts longer is assumed to be renewed by hand."""
+_OWN_AUTHORITY = "CN=Quorate authority "
+_MILLISECOND = timedelta(milliseconds=1)
+
+_MAX_NAMED_AUTHORITIES = 3
+_SERVER = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH}
+_BOTH_ROLES = _SERVER | {"clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
+
+_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
 def parse_certificates(path: Path, blocks: Iterable[Block]) -> list[x509.Certificate]:
@@ -77,3 +102,204 @@ def _signs(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     except (ValueError, TypeError, UnsupportedAlgorithm):  # OpenSSL knows more algorithms
         pass
     return True
+
+
+def certificate_statuses(
+    files: TlsFiles,
+    presented: Sequence[x509.Certificate],
+    trusted: Sequence[x509.Certificate],
+    revocations: Sequence[x509.CertificateRevocationList],
+    *,
+    authenticates_clients: bool,
+) -> Iterator[CertificateStatus]:
+    """Describes the contents of `files.cert`, `files.ca` and `files.crl`, in this order.
+
+    Each other node watches its own chain. But any authority may have signed for clients.
+    """
+    for status in _describe(files, presented, trusted, revocations):
+        is_watched = status.is_needed or authenticates_clients
+        yield status if is_watched else replace(status, warning_ms=0)
+
+
+def public_statuses(
+    file: Path, presented: Sequence[x509.Certificate]
+) -> Iterator[CertificateStatus]:
+    """Describes the public certificate and its signer. Clients may not need those above it."""
+    for kind, held in zip(("public", "authority"), chain_of(presented, ()), strict=False):
+        period = held.not_valid_before_utc, held.not_valid_after_utc
+        yield _status(kind, held.subject, held.issuer, file, period, is_needed=True)
+
+
+def _describe(
+    files: TlsFiles,
+    presented: Sequence[x509.Certificate],
+    trusted: Sequence[x509.Certificate],
+    revocations: Sequence[x509.CertificateRevocationList],
+) -> Iterator[CertificateStatus]:
+    chain = chain_of(presented, trusted)
+    for file, certificates in ((files.cert, presented), (files.ca, trusted)):
+        for position, held in enumerate(certificates):
+            kind = "node" if certificates is presented and position == 0 else "authority"
+            period = held.not_valid_before_utc, held.not_valid_after_utc
+            yield _status(kind, held.subject, held.issuer, file, period, is_needed=held in chain)
+    # OpenSSL checks only the node's own certificate, by the newest list of its issuer.
+    own = [each for each in revocations if each.issuer == presented[0].issuer]
+    newest = max(own, key=lambda each: each.last_update_utc, default=None)
+    for each in revocations:
+        if files.crl is not None and each.next_update_utc is not None:
+            period, name = (each.last_update_utc, each.next_update_utc), each.issuer
+            yield _status("revocations", name, name, files.crl, period, is_needed=each is newest)
+
+
+def _status(
+    kind: str,
+    name: x509.Name,
+    issuer: x509.Name,
+    file: Path,
+    period: tuple[datetime, datetime],
+    *,
+    is_needed: bool,
+) -> CertificateStatus:
+    lifetime = period[1] - period[0]
+    is_manual = issuer.rfc4514_string().startswith(_OWN_AUTHORITY) and lifetime > _LONGEST_AUTOMATIC
+    warning_ms = EXPIRY_WARNING_MS if is_manual else lifetime // _LAST_SHARE // _MILLISECOND
+    return CertificateStatus(
+        kind,
+        name.rfc4514_string(),
+        str(file).encode(errors="replace").decode(),  # JSON needs valid UTF-8
+        expires_ms=int(period[1].timestamp()) * 1000,
+        warning_ms=min(warning_ms, EXPIRY_WARNING_MS),
+        is_needed=is_needed,
+    )
+
+
+class Diagnosis:
+    """Explains why a certificate of this node is refused.
+
+    Args:
+        cert: the file of `presented`.
+        presented: the certificate, followed by the others of its file.
+        ca: the file of `trusted`.
+        trusted: the authorities that it was checked against.
+        is_public: only clients see the certificate, so it needs no clientAuth.
+    """
+
+    def __init__(
+        self,
+        cert: Path,
+        presented: Sequence[x509.Certificate],
+        ca: Path,
+        trusted: Sequence[x509.Certificate],
+        *,
+        is_public: bool,
+    ) -> None:
+        self._cert = cert
+        self._ca, self._trusted = ca, trusted
+        self._is_public = is_public
+        self._chain = chain_of(presented, trusted)
+
+    def explain(self, error: ssl.SSLCertVerificationError) -> str:
+        """Returns the message: the file, OpenSSL's reason, the mistake, and what to do."""
+        find_mistake = {
+            Distrust.TIME: self._wrong_time,
+            Distrust.UNKNOWN_AUTHORITY: self._missing_authority,
+            Distrust.NO_AUTHORITY: self._false_authority,
+            Distrust.PURPOSE: self._wrong_purpose,
+        }.get(Distrust.of(error), str)
+        mistake = find_mistake() or advice_on_distrust(error)
+        return f"{self._cert} is not trusted ({error.verify_message}): {mistake}"
+
+    def _wrong_time(self) -> str:
+        now = datetime.now(UTC)
+        for held in self._chain:
+            if held.not_valid_after_utc <= now:
+                is_own = held is self._chain[0]
+                remedy = "renew it" if is_own else "replace it with its renewed certificate"
+                return (
+                    f"{self._name(held)} expired {_time(held.not_valid_after_utc)}: {remedy}, or "
+                    "correct the clock"
+                )
+            if now < held.not_valid_before_utc:
+                return (
+                    f"{self._name(held)} is valid only from {_time(held.not_valid_before_utc)}: "
+                    "correct the clock of this machine, or that of the authority"
+                )
+        return ""
+
+    def _missing_authority(self) -> str:
+        last, ca = self._chain[-1], self._ca
+        issuer = _text(last.issuer)
+        if last in self._trusted:
+            return ""
+        if any(each.subject == last.issuer for each in self._trusted):
+            return (
+                f"{ca} has an authority named {issuer}, but one with another key has signed "
+                f"{_text(last.subject)}. If the authority was replaced, issue that again"
+            )
+        names = ", ".join(_text(each.subject) for each in self._trusted[:_MAX_NAMED_AUTHORITIES])
+        holds = f"{ca} holds {names}{', ...' * (len(self._trusted) > _MAX_NAMED_AUTHORITIES)}"
+        if last.subject != last.issuer:
+            return (
+                f"it needs the certificate of an authority, {issuer}, and {holds}. Append that "
+                f"certificate to {self._cert} if it is an intermediate one, or else to {ca}"
+            )
+        if last is self._chain[0]:
+            return f"it is self-signed, and {holds}: have it signed by an authority in that file"
+        return f"its root is {issuer}, and {holds}: add the root to {ca}"
+
+    def _false_authority(self) -> str:
+        for held in self._chain[1:]:
+            constraints = _extension(held, x509.BasicConstraints)
+            is_old_root = held.version is x509.Version.v1 and held.subject == held.issuer
+            if not is_old_root and (constraints is None or not constraints.ca):
+                return (
+                    f"{self._name(held)} may not sign certificates: issue it again with "
+                    "basicConstraints=critical,CA:TRUE"
+                )
+        return ""
+
+    def _wrong_purpose(self) -> str:
+        needed = _SERVER if self._is_public else _BOTH_ROLES
+        for held in self._chain:
+            allowed = _extension(held, x509.ExtendedKeyUsage)
+            lacking = [name for name, oid in needed.items() if allowed and oid not in allowed]
+            if not lacking:
+                continue
+            mistake = f"{self._name(held)} lacks the extended key usage {' and '.join(lacking)}"
+            if self._is_public:
+                return f"{mistake}: issue it again"
+            mistake += ", and that of a node has to allow both serverAuth and clientAuth"
+            if lacking == ["clientAuth"]:
+                mistake += (
+                    ". If its authority issues only serverAuth, give it as --tls-public-cert, and "
+                    "make certificates for the links between nodes with `quorate cert`"
+                )
+            return mistake
+        return ""
+
+    def _name(self, held: x509.Certificate) -> str:
+        if held is self._chain[0]:
+            return "it"
+        kind = "authority" if held.subject == held.issuer else "intermediate authority"
+        file = self._ca if held in self._trusted else self._cert
+        return f"the {kind} {_text(held.subject)} in {file}"
+
+
+def _extension(held: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+    try:
+        return held.extensions.get_extension_for_class(kind).value
+    except (
+        x509.ExtensionNotFound,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+        *DAMAGE,
+    ):
+        return None
+
+
+def _text(name: x509.Name) -> str:
+    return " ".join(name.rfc4514_string().split()) or "(without a name)"
+
+
+def _time(time: datetime) -> str:
+    return f"{time:%Y-%m-%d %H:%M} UTC"

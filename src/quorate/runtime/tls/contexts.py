@@ -13,12 +13,16 @@ from typing import NamedTuple, Self
 from cryptography import x509
 
 from quorate.protocol.status import CertificateStatus
-from quorate.runtime.tls.certificate_statuses import certificate_statuses, public_statuses
-from quorate.runtime.tls.chains import chain_of, parse_certificates, parse_revocations
-from quorate.runtime.tls.diagnosis import Diagnosis
+from quorate.runtime.tls.chains import (
+    Diagnosis,
+    certificate_statuses,
+    chain_of,
+    parse_certificates,
+    parse_revocations,
+    public_statuses,
+)
 from quorate.runtime.tls.failures import describe_failure
-from quorate.runtime.tls.loading import KeyPair, Trust
-from quorate.runtime.tls.pem import PemFile
+from quorate.runtime.tls.loading import KeyPair, PemFile, Trust
 from quorate.runtime.tls.session import NODE_PROTOCOL, TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 from quorate.wire.peer_certificate import Certificate, Serial

@@ -1,7 +1,7 @@
 """Says why a TLS handshake has failed, in the words of a node's log or of a client's error.
 
 Python gives only OpenSSL's code for a refused certificate, not the certificate. So the advice names
-the usual mistakes behind each code. `diagnosis.py` is exact, since it has the node's own files.
+the usual mistakes behind each code. `chains.Diagnosis` is exact: it has the node's own files.
 """
 
 import enum

@@ -1,19 +1,54 @@
-"""Puts the files for TLS into a context, in the same way for nodes and clients.
+"""Reads the files for TLS, however they were saved, into the context of a node or a client.
+
+OpenSSL reads only well-formed PEM (RFC 7468), and its errors do not say what is wrong. So every
+file for TLS is taken apart here, and OpenSSL gets clean blocks. `cryptography` is slow to import,
+and is needed only for binary files.
 
 Everything here raises `CertificateError`, with the file and what is wrong with it.
 """
 
+import base64
+import binascii
 import contextlib
 import os
+import re
 import shlex
 import ssl
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import zip_longest
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from quorate.runtime.tls.pem import ENCRYPTED_KEY, Block, PemFile
+from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
+from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls_settings import CertificateError
+
+_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
+_LINE_OF_BLOCKS = re.compile(rb'[\s\x80-\xff]*(?:-----|[{"])')  # maybe behind a byte-order mark
+"""Other text before a block comments it out, as for OpenSSL. A line of JSON is an exception."""
+_SPACE = re.compile(rb"\s+|\\[nr]|\xc2?\xa0")  # also the line breaks of a JSON string
+_ENCRYPTION_HEADER = b"Proc-Type: 4,ENCRYPTED"  # RFC 1421 §4.6.1.1
+_DER_SEQUENCE = b"\x30"
+_JAVA_KEY_STORES = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
+_USUAL_SUFFIXES = {".crt", ".cer", ".key", ".pem", ".der", ".crl", ".p12", ".pfx", ".p7b"}
+_MAX_NAMED_FILES = 12
+
+ENCRYPTED_KEY = "ENCRYPTED PRIVATE KEY"
+_CERTIFICATES = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
+_KEYS = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "DSA PRIVATE KEY", ENCRYPTED_KEY)
+_REVOCATION_LISTS = ("X509 CRL",)
+_MEANINGS = {
+    **dict.fromkeys(_CERTIFICATES, "a certificate"),
+    **dict.fromkeys(_KEYS, "a private key"),
+    **dict.fromkeys(_REVOCATION_LISTS, "a list of revocations"),
+    **dict.fromkeys(("PUBLIC KEY", "RSA PUBLIC KEY"), "a public key"),
+    **dict.fromkeys(
+        ("CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST"),
+        "a request for a certificate, which an authority has yet to sign",
+    ),
+    "OPENSSH PRIVATE KEY": "a key for SSH",
+}
 
 REQUIRED_CHECKS = ssl.VERIFY_X509_PARTIAL_CHAIN
 """An intermediate authority can be trusted without trusting its root."""
@@ -26,6 +61,138 @@ _TOO_WEAK = {
     "CA_KEY_TOO_SMALL": "the key of an authority in it is too short. RSA needs 2048 bits",
     "CA_MD_TOO_WEAK": "it is signed with SHA-1 or MD5. Have it signed with SHA-256",
 }
+
+
+class Block(NamedTuple):
+    """One object of a file: its label in PEM, such as `CERTIFICATE`, and its bytes in DER."""
+
+    label: str
+    der: bytes
+
+    def __repr__(self) -> str:
+        return f"Block({self.label!r}, ...)"  # it may be a key
+
+    def encode(self) -> bytes:
+        """Returns it in PEM format."""
+        label, text = self.label.encode(), base64.b64encode(self.der)
+        lines = b"\n".join(text[start : start + 64] for start in range(0, len(text), 64))
+        return b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (label, lines, label)
+
+
+class PemFile(NamedTuple):
+    """The objects in a file, in their order and without repetitions."""
+
+    path: Path
+    blocks: Sequence[Block]
+    kind: FileKind = FileKind.PEM
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        """Reads PEM, DER, PKCS#7 or PKCS#12, also if the whole file is in Base64.
+
+        Raises:
+            CertificateError: it cannot be read, is damaged, or needs a password.
+        """
+        try:
+            content = read_secret_file(path)
+        except SecretFileError as error:
+            others = _other_files(path) if error.is_missing else ""
+            raise CertificateError(f"cannot read {error}{others}") from None
+        blocks = _find_blocks(path, content) or _find_blocks(path, _from_base64(content) or b"")
+        return cls(
+            path,
+            [*dict.fromkeys(blocks)],
+            kind_of(content[:HEAD_BYTES] if content.strip() else b""),
+        )
+
+    @property
+    def certificates(self) -> list[Block]:
+        return [block for block in self.blocks if block.label in _CERTIFICATES]
+
+    @property
+    def keys(self) -> list[Block]:
+        return [block for block in self.blocks if block.label in _KEYS]
+
+    @property
+    def revocation_lists(self) -> list[Block]:
+        return [block for block in self.blocks if block.label in _REVOCATION_LISTS]
+
+    def describe(self) -> str:
+        """Says what the file holds, for an error about something that it lacks."""
+        meanings = [_MEANINGS.get(label, f"a block {label}") for label, _ in self.blocks]
+        if meanings:
+            return f"it holds {' and '.join(dict.fromkeys(meanings))}"
+        if self.kind.is_text or self.kind is FileKind.BINARY:
+            return "it is neither PEM, DER nor PKCS#12"
+        return f"it is {self.kind.describe()}"
+
+
+def _find_blocks(path: Path, content: bytes) -> list[Block]:
+    if content.startswith(_JAVA_KEY_STORES):
+        raise CertificateError(
+            f"{path} is a key store of Java: convert it with `keytool -importkeystore "
+            "-deststoretype PKCS12`, and the result with `openssl pkcs12 -nodes`"
+        )
+    # ASCII in UTF-16 or UTF-32 is ASCII with zeros, even if `cat` has joined several encodings.
+    blocks = [*_pem_blocks(path, content.replace(b"\0", b""))]
+    if not blocks and content.startswith(_DER_SEQUENCE):
+        return _unpack(path, content)
+    return [
+        part
+        for block in blocks
+        for part in (_unpack(path, block.der) if block.label == "PKCS7" else [block])
+    ]
+
+
+def _pem_blocks(path: Path, text: bytes) -> Iterator[Block]:
+    """Yields the blocks that are not commented out."""
+    boundaries = [*_BOUNDARY.finditer(text)]
+    for begin, end in zip_longest(boundaries, boundaries[1:]):
+        line_start = text.rfind(b"\n", 0, begin.start()) + 1
+        if begin[1] != b"BEGIN" or not _LINE_OF_BLOCKS.match(text, line_start):
+            continue
+        label = begin[2].decode()
+        if end is None or end.groups() != (b"END", begin[2]):
+            problem = "has no END line"
+        elif _ENCRYPTION_HEADER in (body := text[begin.end() : end.start()]):
+            yield Block(ENCRYPTED_KEY, b"")
+            continue
+        elif der := _from_base64(body):
+            yield Block(label, der)
+            continue
+        else:
+            problem = "is not valid Base64"
+        line = text.count(b"\n", 0, line_start) + 1
+        raise CertificateError(
+            f"{path} is damaged or cut off: the {label} that begins in line {line} {problem}. "
+            "Copy the file again"
+        )
+
+
+def _from_base64(text: bytes) -> bytes | None:
+    try:
+        return base64.b64decode(_SPACE.sub(b"", text), validate=True)
+    except binascii.Error:
+        return None
+
+
+def _unpack(path: Path, der: bytes) -> list[Block]:
+    from quorate.runtime.tls.binary_formats import unpack  # noqa: PLC0415
+
+    return [Block(*each) for each in unpack(path, der)]
+
+
+def _other_files(missing: Path) -> str:
+    """Names the files for TLS beside a missing one: each authority has names of its own."""
+    names = []
+    with contextlib.suppress(OSError):
+        names = sorted(
+            each.name
+            for each in missing.parent.iterdir()
+            if each.suffix in _USUAL_SUFFIXES and each.name != missing.name
+        )
+    more = ", ..." if len(names) > _MAX_NAMED_FILES else ""
+    return f". Its folder has {', '.join(names[:_MAX_NAMED_FILES])}{more}" if names else ""
 
 
 class Trust(NamedTuple):

@@ -14,24 +14,20 @@ import sys
 from quorate.archive.archive import Archive
 from quorate.node.node import Node
 from quorate.protocol.status import ArchiveStatus
+from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
-from quorate.server.archiving.log_copier import LogCopier
-from quorate.server.archiving.loss_watch import LossWatch
-from quorate.server.archiving.memory_keeper import MemoryKeeper
-from quorate.server.archiving.repeated_work import RepeatedWork
-from quorate.server.archiving.settings import (
-    DEFAULT_PERIOD_S,
-    FINAL_WRITE_TIMEOUT_S,
-    STANDBY_S,
-    WRITER_LISTING_S,
-    ArchiveSettings,
-    standby_s,
-)
-from quorate.server.archiving.snapshot_copier import SnapshotCopier
-from quorate.server.tasks import report_failure
+from quorate.server.archiving.copiers import STANDBY_S, LogCopier, RepeatedWork, SnapshotCopier
+from quorate.server.archiving.losses import LossWatch, MemoryKeeper
+from quorate.server.config import DEFAULT_PERIOD_S, ArchiveSettings
 from quorate.storage.store import Store
 
 log = logging.getLogger("quorate")
+WRITER_LISTING_S = 10.0
+"""After this time the writer notices a second one, or that the archive has lost its end."""
+IDLE_LISTING_S = 60.0
+"""The time between two listings of an idle node in a bucket, where each request costs money."""
+FINAL_WRITE_TIMEOUT_S = 3.0
+"""How long a stopping node tries to archive its last entries."""
 
 _POLL_S = 0.1
 
@@ -62,8 +58,10 @@ class Archiver:
         self._snapshots = SnapshotCopier(self._log, node, store.snapshots, keep_ms=settings.keep_ms)
         self._rounds = RepeatedWork("log")
         self._period_s = settings.period_s
-        self._standby_s = standby_s(node.raft.me)
-        self._idle_listing_s = settings.idle_listing_s
+        # Nodes wait for different times, so that only one takes over.
+        self._standby_s = STANDBY_S * (1 + (node.raft.me - 1) % 5 / 10)
+        is_bucket = "://" in settings.store.location("")
+        self._idle_listing_s = IDLE_LISTING_S if is_bucket else WRITER_LISTING_S
         self._listed_at_s = self._complete_at_s = _now_s()
         self._task: asyncio.Task[None]
 

@@ -5,15 +5,21 @@ small. If the disk is full, the node logs a warning, keeps its last snapshot and
 
 The thread has the normal priority. With a lower one it could hold the interpreter's lock without
 getting a processor, and the event loop would wait for it.
+
+A backup reads its snapshot in a further thread, so that no client or snapshot waits for it. A
+snapshot that cannot be read fails the backup, but does not stop the node.
 """
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Protocol
 
+from quorate.node.backup_jobs import BackupFailed, BackupJob, BackupJobs, BackupResult
 from quorate.raft.ready import ChunkToSend, Envelope, ReceivedChunk
+from quorate.runtime.clock import wall_clock_ms
 from quorate.server.disk.disk_thread import DiskThread
 from quorate.storage.errors import CorruptionError, DiskFullError, StorageError
 from quorate.storage.snapshots import (
@@ -23,6 +29,7 @@ from quorate.storage.snapshots import (
     read_chunk,
     write_chunk,
 )
+from quorate.storage.store import Store
 
 SECTIONS_AT_A_TIME = 8
 """Sections of a snapshot that are read and restored together; each has about 64 KiB."""
@@ -30,6 +37,8 @@ BYTES_AT_A_TIME = 1024 * 1024
 """A batch ends at this size, because a section with a large value is as large as that value."""
 FULL_DISK_PERIOD_S = 10.0
 """The leader resends a snapshot that does not fit on the disk; this is logged once per period."""
+
+log = logging.getLogger("quorate")
 
 
 class SnapshotListener(Protocol):
@@ -179,3 +188,34 @@ class SnapshotWorker:
     ) -> None:
         if restoration == self._restorations and self._listener.sections_read(read):
             self._read_sections(restoration, sections)
+
+
+class BackupWorker:
+    """Runs the node's backup jobs on one store. Call it from the event loop."""
+
+    def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
+        self._jobs = BackupJobs(store)
+        self._thread = DiskThread(loop, "backup", on_failure=_log_failure)
+
+    def do(self, job: BackupJob, report: Callable[[BackupResult], None]) -> None:
+        """Runs a job after all earlier ones, and calls `report` with its result on the loop."""
+        self._thread.do(partial(self._work, job), report)
+
+    def close(self) -> None:
+        """Waits for the work in progress, drops its result, and closes the snapshot."""
+        self._thread.close()
+        self._jobs.close()
+
+    def _work(self, job: BackupJob) -> BackupResult:
+        try:
+            return self._jobs.do(job, date_s=wall_clock_ms() // 1000)
+        except StorageError as error:
+            _log_failure(error)
+            return BackupFailed(job.number)
+
+
+def _log_failure(error: StorageError) -> None:
+    cause = str(error)
+    if isinstance(error, CorruptionError):  # its own advice is for a node that has to stop
+        cause = f"{error.file} is damaged at byte {error.offset}: {error.reason}. Check the disk"
+    log.warning("a backup has failed: %s", cause)

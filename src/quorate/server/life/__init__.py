@@ -1,1 +1,1 @@
-"""The life cycle of a node, the same in a server and inside a program: `cycle` describes it."""
+"""A node's life, in a server or a program: founding, joining, rejoining, healing and stopping."""

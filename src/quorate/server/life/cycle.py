@@ -14,11 +14,12 @@ import contextlib
 import logging
 import math
 import os
-from collections.abc import Coroutine
-from contextlib import closing
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from contextlib import AbstractContextManager, closing
 from functools import partial
 from importlib.metadata import version
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -26,30 +27,38 @@ from quorate.compilation import BUILD
 from quorate.node.service import Service
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo
+from quorate.runtime.background import running_tasks
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
-from quorate.runtime.files.free_space import FreeSpace
-from quorate.runtime.memory import peak_resident_bytes, resident_bytes
-from quorate.runtime.usage import find_platform, processor_times
-from quorate.server.config import ServerConfig
-from quorate.server.environment import REAL_ENVIRONMENT, ServerEnvironment
-from quorate.server.errors import ClusterExistsError, HealingOrderedError, StartError
+from quorate.runtime.files.directories import FreeSpace
+from quorate.runtime.process import (
+    find_platform,
+    peak_resident_bytes,
+    processor_times,
+    resident_bytes,
+)
+from quorate.server.clients.clients import Clients
+from quorate.server.clients.connection import PLAIN_TEXT_REFUSAL, ClientProtocol
+from quorate.server.clients.spool import SpoolSpace
+from quorate.server.config import (
+    REAL_ENVIRONMENT,
+    ClusterExistsError,
+    ServerConfig,
+    ServerEnvironment,
+    StartError,
+)
 from quorate.server.life import healing, rejoining
-from quorate.server.life.client_port import accepting_clients, listening_locally
-from quorate.server.life.clock_exchange import reading_clocks
-from quorate.server.life.finding_log import logging_findings
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
-from quorate.server.life.host import NodeHost
+from quorate.server.life.healing import HealingOrderedError
+from quorate.server.life.running_node import RunningNode, initialize_store, open_store
 from quorate.server.life.stop import StopRequest
-from quorate.server.life.upkeep import Upkeep
-from quorate.server.ports.listening import Listeners, listen
-from quorate.server.ports.member_inquiry import inquire_when_needed
+from quorate.server.life.upkeep import Upkeep, logging_findings
+from quorate.server.peers.links import LONGEST_BACKOFF_S
+from quorate.server.peers.queries import inquire_when_needed, reading_clocks
+from quorate.server.ports.connection_log import ConnectionLog
+from quorate.server.ports.handshakes import Handshakes, handshake_limit
+from quorate.server.ports.listening import Listeners, UnixListener, listen
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.ports.peer_links import LONGEST_BACKOFF_S
-from quorate.server.ports.spool import SpoolSpace
-from quorate.server.ports.unix_socket import UnixListener
-from quorate.server.running_node import RunningNode, initialize_store, open_store
-from quorate.server.tasks import running_tasks
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
@@ -58,6 +67,20 @@ _PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
 """Within this time, each running member of a cluster that has grown connects to its founder."""
 
 log = logging.getLogger("quorate")
+
+
+class NodeHost(Protocol):
+    """The part of a node's life that differs between a server and a program."""
+
+    def attached(self, running: RunningNode) -> AbstractContextManager[None]:
+        """Returns a context from before the node's first turn until after its last one.
+
+        It is entered again, with a new node and an empty state, after the node was healed or has
+        found that it has to rejoin.
+        """
+
+    def log_start(self, info: NodeInfo) -> None:
+        """Logs that the node serves, and where."""
 
 
 class LifeCycle:
@@ -269,3 +292,43 @@ def _log_warnings(config: ServerConfig, store: Store) -> None:
         log.warning("%s: %s", "insecure" if config.is_embedded else "--insecure", config.exposure)
     for warning in store.warnings:
         log.warning(warning)
+
+
+@contextlib.contextmanager
+def listening_locally(config: ServerConfig) -> Iterator[UnixListener | None]:
+    """Listens on the node's Unix socket, if it has one."""
+    if config.unix_socket is None:
+        yield None
+    else:
+        with closing(UnixListener(config.unix_socket)) as listener:
+            yield listener
+
+
+@contextlib.asynccontextmanager
+async def accepting_clients(
+    listeners: Listeners,
+    local: UnixListener | None,
+    tls: NodeTls | None,
+    clients: Clients,
+    spools: SpoolSpace,
+) -> AsyncIterator[None]:
+    """Accepts connections until the context is left. Those that exist then stay open."""
+    new_protocol = partial(ClientProtocol, clients, spools)
+    with contextlib.ExitStack() as stack:
+        stack.callback(listeners.close)
+        if local is not None:  # always in plain text: its data never leaves the machine
+            stack.callback(local.close)
+            await local.accept(new_protocol)
+        if tls is None:
+            await listeners.accept(new_protocol)
+        else:
+            handshakes = Handshakes(
+                tls.from_clients,
+                new_protocol,
+                plain_refusal=None if tls.accepts_plain_text else PLAIN_TEXT_REFUSAL,
+                limit=handshake_limit(),
+                log=ConnectionLog("client"),
+            )
+            stack.callback(handshakes.close)
+            await listeners.accept(handshakes.new_protocol)
+        yield

@@ -33,10 +33,8 @@ from quorate.node.cluster.peer_rules import reports_lost_data
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
-from quorate.server.config import ServerConfig
-from quorate.server.environment import ServerEnvironment
-from quorate.server.errors import ClusterExistsError, StartError
-from quorate.server.running_node import RunningNode
+from quorate.server.config import ClusterExistsError, ServerConfig, ServerEnvironment, StartError
+from quorate.server.life.running_node import RunningNode
 from quorate.storage.errors import NoDataError
 from quorate.storage.identity import Identity, has_identity
 

@@ -15,8 +15,7 @@ from pathlib import Path
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.protocol.comparison_status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.server.config import ServerConfig
-from quorate.server.environment import ServerEnvironment
+from quorate.server.config import ServerConfig, ServerEnvironment
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.quarantine import FILE_NAME as MARK_NAME
@@ -28,6 +27,18 @@ _UNFINISHED = "old.moving"
 
 
 log = logging.getLogger("quorate")
+
+
+class HealingOrderedError(Exception):
+    """The node has stopped in order to restart without data (`server.life.healing`).
+
+    Attributes:
+        servers: the client addresses of the other members.
+    """
+
+    def __init__(self, servers: tuple[str, ...]) -> None:
+        super().__init__()
+        self.servers = servers
 
 
 def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:

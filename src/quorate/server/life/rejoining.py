@@ -26,9 +26,7 @@ from quorate.admin.members import START_ADVICE, check_new_node, rejoin_member
 from quorate.client.connection.access import Access
 from quorate.node.cluster.peer_rules import reports_lost_data
 from quorate.raft.configuration import Member
-from quorate.server.config import ServerConfig
-from quorate.server.environment import ServerEnvironment
-from quorate.server.errors import StartError
+from quorate.server.config import ServerConfig, ServerEnvironment, StartError
 from quorate.server.life.founding import has_data
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity

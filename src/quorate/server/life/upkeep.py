@@ -1,10 +1,30 @@
-"""The background work of a node: it checks its files and writes the archive."""
+"""The background work of a node: it checks its files, writes the archive, and logs findings."""
 
+import asyncio
+import contextlib
+import logging
+import threading
+from collections.abc import Iterator
+
+from quorate.node.findings.catalogue import FINDINGS
+from quorate.node.findings.definition import Occurrence
+from quorate.node.findings.disk import HANG_S
+from quorate.node.findings.tracker import FindingChange
+from quorate.node.monitoring.meter import DiskMeter
+from quorate.node.node import Node
 from quorate.protocol.status import ArchiveStatus, FileProblem
+from quorate.runtime.background import running_tasks
 from quorate.server.archiving.archiver import Archiver
-from quorate.server.archiving.memory_keeper import MemoryKeeper
-from quorate.server.file_checks.watch import FileWatch
-from quorate.server.running_node import RunningNode
+from quorate.server.archiving.losses import MemoryKeeper
+from quorate.server.file_checks import FileWatch
+from quorate.server.life.running_node import RunningNode
+
+CHECK_PERIOD_S = 1.0
+
+_STALLED_PERIODS = round(HANG_S / CHECK_PERIOD_S)
+_LOG_LEVELS = {"notice": logging.INFO, "warning": logging.WARNING, "critical": logging.ERROR}
+
+log = logging.getLogger("quorate")
 
 
 class Upkeep:
@@ -52,3 +72,66 @@ class Upkeep:
 
     def acknowledge(self, finding: str) -> bool:
         return self._keeper.acknowledge(finding)
+
+
+@contextlib.contextmanager
+def logging_findings(node: Node) -> Iterator[None]:
+    """Checks the node for findings, also while no client asks for its status."""
+    stalls = _StallWatch(node.meter.disk)
+    threading.Thread(target=stalls.run, name="stall-watch", daemon=True).start()
+    try:
+        with running_tasks(_watch(node, stalls)):
+            yield
+    finally:
+        stalls.stop.set()
+
+
+async def _watch(node: Node, stalls: "_StallWatch") -> None:
+    while True:
+        await asyncio.sleep(CHECK_PERIOD_S)
+        stalls.checks += 1
+        node.status()
+        for change in node.overview.findings.take_changes():
+            _log_change(change)
+
+
+def _log_change(change: FindingChange) -> None:
+    finding = change.finding
+    if change.has_ended:
+        subject = finding.subject and f" ({finding.subject})"
+        log.info("finding %s%s has ended", finding.name, subject)
+    else:
+        level = _LOG_LEVELS[finding.severity]
+        log.log(level, "finding %s: %s: %s", finding.name, finding.cause, finding.action)
+
+
+class _StallWatch:
+    """Logs `disk-hangs` from a thread when a sync blocks the event loop, which then logs nothing.
+
+    It counts its own periods and reads no clock, so a process that was stopped raises no alarm.
+
+    Attributes:
+        checks: a counter that the event loop increments, to show that it runs.
+        stop: ends the thread.
+    """
+
+    def __init__(self, disk: DiskMeter) -> None:
+        self.checks = 0
+        self.stop = threading.Event()
+        self._disk = disk
+
+    def run(self) -> None:
+        definition = next(each for each in FINDINGS if each.name == "disk-hangs")
+        cause = f"its disk has not synced the log for {HANG_S} s, and the node answers nothing"
+        finding = definition.describe(Occurrence(cause), age_ms=0)
+        before, periods = (0, self._disk.write_began_at), 0
+        while not self.stop.wait(CHECK_PERIOD_S):
+            present = (self.checks, self._disk.write_began_at)
+            if present == before and present[1] is not None:
+                periods += 1
+                if periods == _STALLED_PERIODS:
+                    _log_change(FindingChange(finding, has_ended=False))
+            else:
+                if periods >= _STALLED_PERIODS:
+                    _log_change(FindingChange(finding, has_ended=True))
+                before, periods = present, 0

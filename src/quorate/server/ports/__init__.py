@@ -1,1 +1,1 @@
-"""The sockets of a node, for clients and for other nodes."""
+"""What the ports for clients, peers and HTTP share: listening, TLS, and the log of refusals."""

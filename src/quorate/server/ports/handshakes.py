@@ -9,6 +9,7 @@ The first byte distinguishes TLS from plain text. Then the port's protocol gets 
 """
 
 import asyncio
+import resource
 import ssl
 import time
 from collections.abc import Callable
@@ -16,13 +17,12 @@ from functools import partial
 from typing import Protocol, cast
 
 from quorate.node.auth.failed_logins import origin_of
-from quorate.runtime.background import WorkerThread
+from quorate.runtime.background import WorkerThread, report_failure
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.tcp import acknowledge_now
 from quorate.runtime.tls.failures import describe_failure
 from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
 from quorate.server.ports.connection_log import ConnectionLog
-from quorate.server.tasks import report_failure
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 TLS_TIMEOUT_S = 10.0
@@ -35,6 +35,9 @@ MAX_CREDIT_US = 200_000
 """Unused time is saved up to this, so that a pool of connections opens at full speed."""
 BATCH_STEPS = 8
 """Steps of different handshakes that the thread gets at a time."""
+
+MAX_TLS_HANDSHAKES = 1024
+"""Connections to one port that have not finished their TLS handshake."""
 
 
 class Successor(Protocol):
@@ -299,3 +302,11 @@ class _Handshake(asyncio.BufferedProtocol):
 
     def _log(self, text: str) -> None:
         self._owner.refusals.warn((self._host, self._port), text, asyncio.get_running_loop().time())
+
+
+def handshake_limit() -> int:
+    """Returns how many TLS handshakes may be pending on a port: an eighth of the files at most."""
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return (
+        MAX_TLS_HANDSHAKES if soft == resource.RLIM_INFINITY else min(MAX_TLS_HANDSHAKES, soft // 8)
+    )

@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING
 from quorate.node.findings.files import format_end
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import CertificateStatus
-from quorate.runtime.background import in_background
+from quorate.runtime.background import in_background, report_failure
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls.session import is_from_node
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
-from quorate.server.tasks import report_failure
 from quorate.wire.peer_certificate import Certificate, why_unproven
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from quorate.kv.machine import KeyValueMachine
 from quorate.moving import Mover
 from quorate.node.node import Node
-from quorate.runtime.memory import resident_bytes
+from quorate.runtime.process import resident_bytes
 from quorate.server.process.memory_tuning import (
     drop_spare_objects,
     exempt_from_collection,

@@ -10,8 +10,8 @@ import threading
 from array import array
 from collections.abc import Iterator
 
-from quorate.runtime.memory import peak_resident_bytes, resident_bytes
-from quorate.server.tasks import running_tasks
+from quorate.runtime.background import running_tasks
+from quorate.runtime.process import peak_resident_bytes, resident_bytes
 
 _C_LIBRARY = ctypes.CDLL(None)
 

@@ -1,18 +1,40 @@
-"""The context of one call of the web console."""
+"""One call of the web console, and its connection to the node inside the process.
 
+A call sends commands as any client does, with the address of the HTTP client. So logins,
+permissions, limits and the node's log treat both ports alike.
+"""
+
+import asyncio
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from quorate.client.connection.access import Access
+from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.node import Node
-from quorate.server.web.messages import HttpError, HttpRequest
-from quorate.server.web.node_client import NodeClient
+from quorate.protocol.replies import ErrorReply
+from quorate.server.clients.clients import Clients
+from quorate.server.web.http_connection import HttpError, HttpRequest
 from quorate.storage.store import Store
+from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
+
+MAX_REPLY_BYTES = 8 * 1024 * 1024
+"""The limit on the replies to one pipeline. More would take too long to copy."""
+
+Arguments = tuple[bytes | str | int, ...]
+
+_EMPTY_READ = Read(EMPTY_QUERY)
+_STATUSES = {
+    "NOAUTH": HTTPStatus.UNAUTHORIZED,
+    "WRONGPASS": HTTPStatus.UNAUTHORIZED,
+    "NOPERM": HTTPStatus.FORBIDDEN,
+    "ERR": HTTPStatus.CONFLICT,
+    "WRONGTYPE": HTTPStatus.CONFLICT,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +50,7 @@ class ApiCall:
     """
 
     request: HttpRequest
-    client: NodeClient
+    client: "NodeClient"
     access: Access
     node: Node
     store: Store
@@ -48,3 +70,124 @@ class ApiCall:
             return msgspec.json.decode(self.request.body, type=shape)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"wrong arguments: {error}") from error
+
+
+def checked(reply: ReceivedReply) -> Any:  # noqa: ANN401 - the command decides the shape
+    """Returns a reply, or raises `HttpError` if it is an error."""
+    if isinstance(reply, ErrorReply):
+        raise http_error(reply)
+    return reply
+
+
+def http_error(reply: ErrorReply) -> HttpError:
+    return HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))
+
+
+class NodeClient:
+    """One connection to the node. Its calls raise `HttpError` if the node has ended it.
+
+    Args:
+        clients: the node's client connections, to which this one is added.
+        addresses: the HTTP client's address and the local one.
+
+    Attributes:
+        id: the connection's id, as in `CLIENT LIST`.
+    """
+
+    def __init__(self, clients: Clients, addresses: tuple[str, str]) -> None:
+        self._clients = clients
+        self._parser = ReplyParser()
+        self._unsent = b""
+        self._replies: list[ReceivedReply] = []
+        self._reply_bytes = 0
+        self._is_paused = False
+        self._end: HttpError | None = None
+        self._has_changed = asyncio.Event()
+        self.id = clients.connected(self, addresses)
+
+    async def call(self, *arguments: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
+        """Returns the reply to a command, or raises `HttpError` if it is an error."""
+        return checked((await self.pipeline(arguments))[0])
+
+    async def pipeline(self, *commands: Arguments) -> list[ReceivedReply]:
+        """Returns the replies to commands, errors included."""
+        self._submit(b"".join(encode_command(*arguments) for arguments in commands))
+        return await self._take_replies(len(commands))
+
+    def submit(self, *arguments: bytes) -> None:
+        """Sends a command; call `next_reply` before sending another one."""
+        self._submit(encode_command(*arguments))
+
+    async def next_reply(self) -> ReceivedReply:
+        """Returns the reply to the submitted command, which may be an error."""
+        return (await self._take_replies(1))[0]
+
+    async def confirm_read(self) -> None:
+        """Makes a linearizable read that needs no login, and drops its result."""
+        asyncio.get_running_loop().call_soon(self._request_read)
+        checked(await self.next_reply())
+
+    def close(self) -> None:
+        """Disconnects."""
+        self.abort()
+        asyncio.get_running_loop().call_soon(self._clients.lost, self.id)
+
+    async def _take_replies(self, count: int) -> list[ReceivedReply]:
+        while len(self._replies) < count:
+            if self._end is not None:
+                raise self._end
+            self._has_changed.clear()
+            await self._has_changed.wait()
+        replies, self._replies, self._reply_bytes = self._replies, [], 0
+        return replies
+
+    def _submit(self, commands: bytes) -> None:
+        self._unsent += commands
+        # Not in this task: an error of the node has to reach the event loop, which stops the node.
+        asyncio.get_running_loop().call_soon(self._feed)
+
+    def _feed(self) -> None:
+        while self._unsent and not self._is_paused and self._end is None:
+            buffer = self._clients.read_buffer()
+            data, self._unsent = self._unsent[: len(buffer)], self._unsent[len(buffer) :]
+            buffer[: len(data)] = data
+            self._clients.data(self.id, len(data))
+
+    def _request_read(self) -> None:
+        if self._end is None:
+            self._clients.request(self.id, _EMPTY_READ, size=0)
+
+    def _fail(self, status: HTTPStatus, text: str) -> None:
+        self._end = self._end or HttpError(status, text)
+        self._has_changed.set()
+
+    # ------------------------------------------------------------------ `ClientConnection`
+
+    def send(self, data: bytes) -> None:
+        """Parses replies."""
+        self._reply_bytes += len(data)
+        if self._reply_bytes > MAX_REPLY_BYTES:
+            self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")
+        elif self._end is None:
+            self._replies += self._parser.receive(data)
+            self._has_changed.set()
+
+    @property
+    def unsent_bytes(self) -> int:
+        """Always 0: replies are taken at once."""
+        return 0
+
+    def abort(self) -> None:
+        """Fails the calls that have no reply."""
+        self._fail(HTTPStatus.SERVICE_UNAVAILABLE, "the node has closed the connection: try again")
+
+    close_when_sent = finish_when_sent = abort
+
+    def pause_reading(self) -> None:
+        """Stops passing commands to the node."""
+        self._is_paused = True
+
+    def resume_reading(self) -> None:
+        """Resumes passing commands to the node."""
+        self._is_paused = False
+        asyncio.get_running_loop().call_soon(self._feed)

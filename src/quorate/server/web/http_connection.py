@@ -1,21 +1,24 @@
-"""HTTP/1.1 on one connection: requests are read within limits, and answered one after the other."""
+"""HTTP/1.1 on one connection: requests are read within limits, and answered one after the other.
+
+It holds one read and one write at most, so a client that floods or does not read takes no memory.
+"""
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from email.utils import formatdate
 from http import HTTPStatus
+from typing import cast
 
 import h11
+import msgspec
 
-from quorate.server.web.messages import (
-    Download,
-    HttpError,
-    HttpRequest,
-    HttpResponse,
-    text_response,
-)
-from quorate.server.web.stream import HttpStream
+from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
+from quorate.server.clients.connection import LINGER_S, shown_address
+
+Headers = tuple[tuple[str, str], ...]
 
 MAX_HEAD_BYTES = 32 * 1024
 """The limit on a request's first line and headers together."""
@@ -41,6 +44,190 @@ _COMMON_HEADERS = (
     ("Referrer-Policy", "same-origin"),
     ("X-Content-Type-Options", "nosniff"),
 )
+
+
+@dataclass(frozen=True, slots=True)
+class HttpRequest:
+    """A complete request.
+
+    Attributes:
+        method: the HTTP method, such as `GET`.
+        path: the target without its query string.
+        headers: the values by lower-case name.
+        body: empty if there is none.
+        addresses: the client's address and the local one, each `HOST:PORT`.
+        tls: the session of the connection; None for plain text.
+    """
+
+    method: str
+    path: str
+    headers: Mapping[str, str]
+    body: bytes
+    addresses: tuple[str, str]
+    tls: TlsSession | None
+
+
+@dataclass(frozen=True, slots=True)
+class Download:
+    """A body that is too large to be held in memory; its pieces add up to `size` bytes."""
+
+    size: int
+    pieces: AsyncIterator[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class HttpResponse:
+    """A response. The connection adds the headers that all responses have."""
+
+    body: bytes | Download
+    content_type: str
+    status: int = HTTPStatus.OK
+    headers: Headers = ()
+
+
+class HttpError(Exception):
+    """A request fails; the text says why and what to do."""
+
+    def __init__(self, status: int, text: str, headers: Headers = ()) -> None:
+        super().__init__(text)
+        self.status = status
+        self.headers = headers
+
+
+def text_response(line: str, status: int = HTTPStatus.OK, headers: Headers = ()) -> HttpResponse:
+    body = f"{line}\n".encode(errors="replace")
+    return HttpResponse(body, "text/plain; charset=utf-8", status, headers)
+
+
+def json_response(value: object) -> HttpResponse:
+    """Encodes a value; `bytes` become Base64."""
+    return HttpResponse(msgspec.json.encode(value), "application/json")
+
+
+class HttpStream(asyncio.BufferedProtocol):
+    """One connection.
+
+    Args:
+        on_open: called when the connection can be used.
+        tls: a session that has finished its handshake; None for plain text.
+
+    Attributes:
+        host: the client's IP address.
+        addresses: the client's address and the local one, each `HOST:PORT`.
+        lost: done when the connection has ended.
+    """
+
+    def __init__(
+        self, on_open: Callable[["HttpStream"], None], tls: TlsSession | None = None
+    ) -> None:
+        self.tls = tls
+        self.host = ""
+        self.addresses = ("", "")
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._on_open = on_open
+        self._transport: asyncio.Transport
+        self._buffer = memoryview(bytearray(RECORD_BYTES))
+        self._input = b""
+        self._has_ended = False
+        self._is_readable = asyncio.Event()
+        self._is_writable = asyncio.Event()
+        self._is_writable.set()
+
+    # ------------------------------------------------------------------ events of the socket
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Reports the connection."""
+        self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
+        self._transport.set_write_buffer_limits(high=0)
+        client, own = (transport.get_extra_info(side) for side in ("peername", "sockname"))
+        self.host = client[0] if client else ""
+        self.addresses = shown_address(client), shown_address(own)
+        self._on_open(self)
+
+    def take_over(self, transport: asyncio.Transport, data: bytes) -> None:
+        """Starts with a connection from which `server.ports.handshakes` has read this data."""
+        self.connection_made(transport)
+        self._handle_input(data)
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
+        """Returns where to read to."""
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        """Keeps what was read, and pauses reading until `receive` has taken it."""
+        self._handle_input(self._buffer[:nbytes].tobytes())
+
+    def eof_received(self) -> bool:
+        """Keeps the connection open: the client may still read."""
+        self._has_ended = True
+        self._is_readable.set()
+        return True
+
+    def pause_writing(self) -> None:
+        """Lets `send` wait."""
+        self._is_writable.clear()
+
+    def resume_writing(self) -> None:
+        """Lets `send` return."""
+        self._is_writable.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
+        """Completes `lost`."""
+        self.lost.set_result(None)
+
+    def _handle_input(self, data: bytes) -> None:
+        if self.tls is not None:
+            try:
+                data = self.tls.decrypt(data)
+            except ssl.SSLError:
+                self.abort()
+                return
+            self._has_ended = self.tls.has_ended
+        self._input += data
+        if (self._input or self._has_ended) and not self._transport.is_closing():
+            self._transport.pause_reading()
+            self._is_readable.set()
+
+    # ------------------------------------------------------------------ for the task
+
+    async def receive(self) -> bytes:
+        """Returns the next bytes; none if the client sends no more."""
+        await self._is_readable.wait()
+        data, self._input = self._input, b""
+        if not self._has_ended and not self._transport.is_closing():
+            self._is_readable.clear()
+            self._transport.resume_reading()
+        return data
+
+    async def send(self, data: bytes) -> None:
+        """Sends bytes, and waits until the socket has taken them."""
+        self._write(data if self.tls is None else self.tls.encrypt(data))
+        await self._is_writable.wait()
+
+    async def finish(self) -> None:
+        """Ends the output, and discards input for a short time.
+
+        A socket that is closed with unread input resets the connection. Then the client might never
+        see the response that says what was wrong.
+        """
+        if self.tls is not None:
+            self._write(self.tls.finish())
+        if self._transport.is_closing():
+            return
+        with contextlib.suppress(OSError):  # a reset, or the timeout
+            self._transport.write_eof()
+            async with asyncio.timeout(LINGER_S):
+                while await self.receive():
+                    pass
+
+    def abort(self) -> None:
+        """Closes the connection at once."""
+        self._transport.abort()
+
+    def _write(self, data: bytes) -> None:
+        if data and not self._transport.is_closing():  # uvloop would raise a RuntimeError
+            self._transport.write(data)
+
 
 RequestHandler = Callable[[HttpRequest, contextlib.ExitStack], Awaitable[HttpResponse]]
 """Answers a request or raises `HttpError`. The stack is closed when the response is sent."""

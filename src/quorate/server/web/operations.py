@@ -1,11 +1,18 @@
-"""The calls by which the web console changes the leader and the members, and takes snapshots."""
+"""The calls of the web console that change leader and members, and take snapshots and backups."""
 
 import asyncio
+from collections.abc import AsyncIterator
 from http import HTTPStatus
 from typing import Annotated
 
 import msgspec
 
+from quorate.admin.backup_client import (
+    BackupRefusedError,
+    BackupStalledError,
+    backup_pieces,
+    prepare_backup,
+)
 from quorate.admin.errors import CommandFailure
 from quorate.admin.members import why_not_addable
 from quorate.admin.requests import (
@@ -23,9 +30,9 @@ from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import MAX_NODE_ID
-from quorate.server.web.api_call import ApiCall
-from quorate.server.web.messages import HttpError, HttpResponse, text_response
-from quorate.server.web.node_client import Arguments, checked, http_error
+from quorate.server.web.api_call import ApiCall, Arguments, NodeClient, checked, http_error
+from quorate.server.web.http_connection import Download, HttpError, HttpResponse, text_response
+from quorate.storage.backup import cluster_in_file_name
 
 REQUEST_TIMEOUT_S = 30.0
 NEW_NODE_TIMEOUT_S = 5.0
@@ -33,6 +40,12 @@ NEW_NODE_TIMEOUT_S = 5.0
 SNAPSHOT_TIMEOUT_S = 600.0
 _POLL_S = 0.1
 _REPEAT_AFTER_S = 2.0
+
+_BACKUP_STATUSES = {
+    "TRYAGAIN": HTTPStatus.CONFLICT,
+    "NOSPACE": HTTPStatus.INSUFFICIENT_STORAGE,
+    "IOERR": HTTPStatus.INTERNAL_SERVER_ERROR,
+}
 
 
 class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
@@ -194,3 +207,34 @@ async def _new_node(call: ApiCall, text: str) -> NodeStatus:
     if problem := why_not_addable(new, address, call.node.status()):
         raise HttpError(HTTPStatus.CONFLICT, problem)
     return new
+
+
+async def backup(call: ApiCall) -> HttpResponse:
+    """Responds with a tar file that has every write that was acknowledged before the request."""
+    try:
+        prepared = await prepare_backup(call.client, timeout_s=SNAPSHOT_TIMEOUT_S)
+    except BackupRefusedError as error:
+        raise _backup_error(error) from error
+    except BackupStalledError as error:
+        raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, f"{error}: use another node") from error
+    identity = call.store.identity
+    cluster = cluster_in_file_name(identity.cluster_id)
+    name = f"{cluster}-node-{identity.node}-index-{prepared.last_index}.tar"
+    return HttpResponse(
+        Download(prepared.size, _pieces(call.client, prepared.size)),
+        "application/x-tar",
+        headers=(("Content-Disposition", f'attachment; filename="{name}"'),),
+    )
+
+
+async def _pieces(client: NodeClient, size: int) -> AsyncIterator[bytes]:
+    try:
+        async for piece in backup_pieces(client, size, window=1):
+            yield piece
+    except BackupRefusedError as error:
+        raise _backup_error(error) from error
+
+
+def _backup_error(error: BackupRefusedError) -> HttpError:
+    status = _BACKUP_STATUSES.get(error.reply.code)
+    return http_error(error.reply) if status is None else HttpError(status, error.reply.text)

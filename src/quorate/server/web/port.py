@@ -7,6 +7,7 @@ not fatal, because these tasks hold none of the node's state.
 import asyncio
 import contextlib
 import logging
+import resource
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
@@ -16,11 +17,17 @@ from quorate.node.auth.failed_logins import origin_of
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes
-from quorate.server.ports.limits import http_connection_limit
 from quorate.server.ports.listening import Listeners, listen
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.web.http_connection import CLIENT_TIMEOUT_S, HttpConnection, RequestHandler
-from quorate.server.web.stream import HttpStream
+from quorate.server.web.http_connection import (
+    CLIENT_TIMEOUT_S,
+    HttpConnection,
+    HttpStream,
+    RequestHandler,
+)
+
+MAX_HTTP_CONNECTIONS = 64
+"""Open connections to the HTTP port. The same number again may be in their TLS handshake."""
 
 log = logging.getLogger("quorate")
 
@@ -65,6 +72,13 @@ async def serving_http(
         for address in dict.fromkeys(_for_browsers(each, host) for each in listeners.addresses):
             log.info("the page is at %s://%s", "http" if tls is None else "https", address)
         yield listeners
+
+
+def http_connection_limit() -> int:
+    """Returns how many connections the HTTP port may have: a sixteenth of the files at most."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    is_unlimited = hard == resource.RLIM_INFINITY
+    return MAX_HTTP_CONNECTIONS if is_unlimited else min(MAX_HTTP_CONNECTIONS, hard // 16)
 
 
 def _for_browsers(bound: str, host: str) -> str:

@@ -1,33 +1,35 @@
-"""The paths of the HTTP port, and the checks that a request has to pass for each."""
+"""The paths of the HTTP port, and the checks that a request has to pass for each.
 
+A browser sends requests for every web site that it shows, also to the loopback address. Such a site
+must not be able to use a node that has no password.
+"""
+
+import asyncio
+import base64
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from http import HTTPStatus
 from importlib.resources import files
 
 from quorate.client.connection.access import Access
+from quorate.node.findings.catalogue import FINDINGS, findings_of
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import NodeStatus
+from quorate.runtime.background import running_tasks
+from quorate.runtime.clock import monotonic_us
+from quorate.runtime.net.resolver import is_literal
+from quorate.server.life.running_node import RunningNode
 from quorate.server.life.stop import StopRequest
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.running_node import RunningNode
-from quorate.server.tasks import running_tasks
-from quorate.server.web import backup, coordination, key_changes, keys, operations, views
-from quorate.server.web.admission import (
-    check_host,
-    check_same_origin,
-    check_transport,
-    credentials_in,
-)
-from quorate.server.web.api_call import ApiCall
-from quorate.server.web.messages import (
+from quorate.server.web import keys, operations, views
+from quorate.server.web.api_call import ApiCall, NodeClient
+from quorate.server.web.http_connection import (
     Download,
     HttpError,
     HttpRequest,
     HttpResponse,
     text_response,
 )
-from quorate.server.web.node_client import NodeClient
-from quorate.server.web.readiness import why_not_ready
 
 _CONTENT_TYPES = {
     "css": "text/css; charset=utf-8",
@@ -38,6 +40,12 @@ _CONTENT_TYPES = {
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="Quorate", charset="UTF-8"'),)
 
 _Handler = Callable[[ApiCall], Awaitable[HttpResponse]]
+
+_PRIVATE_DOMAINS = (".localhost", ".local", ".internal")
+"""No web site can have a name below these (RFC 6761, RFC 6762, and a resolution of ICANN)."""
+
+READY_TIMEOUT_S = 0.8
+"""How long the read may take. Kubernetes waits 1 s for an answer by default."""
 
 
 class Site:
@@ -56,17 +64,17 @@ class Site:
         self._assets = _load_assets()
         self._calls: dict[str, _Handler] = {
             "/api/add": operations.add,
-            "/api/backup": backup.download,
+            "/api/backup": operations.backup,
             "/api/clients": views.clients,
             "/api/cluster": views.cluster,
-            "/api/create": key_changes.create,
-            "/api/delete": key_changes.delete,
-            "/api/edit": key_changes.edit,
-            "/api/expire": key_changes.expire,
-            "/api/feeds": coordination.feeds,
+            "/api/create": keys.create,
+            "/api/delete": keys.delete,
+            "/api/edit": keys.edit,
+            "/api/expire": keys.expire,
+            "/api/feeds": views.feeds,
             "/api/key": keys.show_key,
             "/api/keys": keys.list_keys,
-            "/api/locks": coordination.locks,
+            "/api/locks": views.locks,
             "/api/login": views.login,
             "/api/metrics": views.metrics,
             "/api/remove": operations.remove,
@@ -167,3 +175,96 @@ def _load_assets() -> dict[str, HttpResponse]:
     }
     assets["/"] = assets.pop("/index.html")
     return assets
+
+
+def check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
+    """Requires TLS and a client certificate, if the client port requires them."""
+    if tls is None:
+        return
+    if request.tls is None:
+        if not tls.accepts_plain_text:
+            raise HttpError(HTTPStatus.FORBIDDEN, "this node accepts only TLS: use https://")
+    elif tls.settings.authenticates_clients and not request.tls.has_certificate:
+        raise HttpError(HTTPStatus.FORBIDDEN, "this node asks for a certificate of the client")
+
+
+def check_host(request: HttpRequest, own_names: Collection[str]) -> None:
+    """Refuses a name that a web site may have pointed at this node (DNS rebinding).
+
+    With TLS, the browser has compared the name with the certificate.
+    """
+    given = request.headers.get("host", "").lower()
+    host = given[1:].partition("]")[0] if given.startswith("[") else given.partition(":")[0]
+    is_private = "." not in host or host.endswith(_PRIVATE_DOMAINS) or is_literal(host)
+    if request.tls is None and not is_private and host not in own_names:
+        raise HttpError(
+            HTTPStatus.MISDIRECTED_REQUEST,
+            "without a password, this node answers only under its own names: use its IP address, "
+            "or give the cluster a password",
+        )
+
+
+def check_same_origin(request: HttpRequest) -> None:
+    """Refuses a call that another web site has made.
+
+    A browser sends JSON to another origin only if that origin has agreed, which a node never does.
+    """
+    origin = request.headers.get("origin")
+    if origin is not None and origin.partition("://")[2] != request.headers.get("host"):
+        raise HttpError(
+            HTTPStatus.FORBIDDEN,
+            "only the node's own page may call this. A proxy has to pass the Host header on",
+        )
+    if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
+        raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send Content-Type: application/json")
+
+
+def credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
+    """Returns name and password of the request's login (RFC 7617); None if it has none."""
+    header = request.headers.get("authorization")
+    if header is None:
+        return None
+    scheme, _, encoded = header.partition(" ")
+    try:
+        name, colon, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
+    except ValueError:
+        name = colon = password = b""
+    if scheme.lower() != "basic" or not colon:
+        raise HttpError(HTTPStatus.UNAUTHORIZED, "log in with HTTP Basic: a name and a password")
+    return name or b"default", password
+
+
+async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
+    """Makes a linearizable read; returns None if it succeeds, or only waits for a long command."""
+    if reason := _known_obstacle(running.node.status()):
+        return reason
+    replica = running.node.replica
+    if replica.is_working(monotonic_us()):
+        return None
+    with contextlib.closing(NodeClient(running.driver.clients, addresses)) as client:
+        try:
+            async with asyncio.timeout(READY_TIMEOUT_S):
+                await client.confirm_read()
+        except TimeoutError:
+            if replica.is_working(monotonic_us()):
+                return None
+            return "no majority has confirmed a read in time, or the node is catching up"
+        except HttpError as error:
+            return f"a read was refused: {str(error).partition(' ')[0]}"  # the rest may be private
+    return None
+
+
+def _known_obstacle(status: NodeStatus) -> str | None:
+    """Uses a finding's generic text, because its details may reveal addresses and paths."""
+    names = {each.name for each in findings_of(status) if each.prevents_serving}
+    # Without a leader there may be a more exact reason.
+    for finding in sorted(FINDINGS, key=lambda finding: finding.name == "no-leader"):
+        if finding.name in names:
+            return f"{finding.cause} [{finding.name}]"
+    if status.snapshot_receiving is not None:
+        return "the node waits for a snapshot from the leader"
+    if status.snapshot_restoring is not None:
+        return "the node is restoring a snapshot"
+    if all(member.id != status.id for member in status.members):
+        return "the node is not a member of the cluster"
+    return None

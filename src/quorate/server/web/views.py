@@ -1,6 +1,10 @@
-"""The calls by which the web console reads the state of the cluster and of this node."""
+"""The calls by which the web console shows the cluster, this node, locks and feeds."""
 
+from importlib.resources import files
 from itertools import islice
+from typing import Any
+
+import msgspec
 
 from quorate.admin.explanation import explanation
 from quorate.client.connection.ask import cluster_of, leader_among, parse_status
@@ -8,11 +12,25 @@ from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.server.web.api_call import ApiCall
-from quorate.server.web.messages import HttpResponse, json_response
+from quorate.server.web.http_connection import HttpResponse, json_response
+from quorate.server.web.keys import SCAN_COUNT, Excerpt, literal
 
 MAX_SHOWN_CLIENTS = 500
 MAX_SLOW_COMMANDS = 128
 _ASKED_TOGETHER = MAX_RELAYED_COMMANDS // 2  # leaves room for another console, and for an operator
+
+SHOWN_LOCKS = 50
+SHOWN_CONTENDERS = 20
+"""Of the holders of each lock, and of its waiters."""
+SHOWN_TEXT_BYTES = 256
+"""Of the name of a lock, and of the id and the value of a contender."""
+SHOWN_FEEDS = 500
+MAX_LOCK_SCANS = 80
+"""With `SCAN_COUNT`, one call examines about 20,000 names."""
+
+_NAMES_KEY = b"quorate:locks"
+_LOCKS_SCRIPT = files(__package__).joinpath("locks.lua").read_bytes()
+_LIMITS = (SHOWN_LOCKS, MAX_LOCK_SCANS, SCAN_COUNT, SHOWN_CONTENDERS, SHOWN_TEXT_BYTES)
 
 
 async def login(call: ApiCall) -> HttpResponse:
@@ -85,3 +103,62 @@ async def slow_commands(call: ApiCall) -> HttpResponse:
     names = ("id", "date_s", "duration_us", "words", "address", "name")
     entries = await call.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
     return json_response([dict(zip(names, entry, strict=True)) for entry in entries])
+
+
+class _NameFilter(msgspec.Struct, forbid_unknown_fields=True):
+    contains: bytes = b""
+
+
+async def locks(call: ApiCall) -> HttpResponse:
+    """Describes some of the locks that the user may read, in the order of their names."""
+    pattern = b"*" + literal(call.arguments(_NameFilter).contains) + b"*"
+    found, unreadable, is_cut = [], 0, 0
+    count = await call.client.call("ZCARD", _NAMES_KEY)
+    if count:  # else the cluster's level may be too low for the script
+        script = ("EVAL_RO", _LOCKS_SCRIPT, 1, _NAMES_KEY)
+        found, unreadable, is_cut = await call.client.call(*script, pattern, *_LIMITS)
+    shown = [_lock(lock) for lock in sorted(found, key=lambda lock: lock[0])]
+    return json_response(
+        {"count": count, "locks": shown, "unreadable": unreadable, "is_cut": bool(is_cut)}
+    )
+
+
+def _lock(lock: list[Any]) -> dict[str, object]:
+    name, limit, holder_count, holders, waiter_count, waiters = lock
+    return {
+        "name": Excerpt(*name),
+        "limit": limit,
+        "holder_count": holder_count,
+        "holders": [_contender(each) for each in sorted(holders, key=lambda each: each[2])],
+        "waiter_count": waiter_count,
+        "waiters": [_contender(each) for each in waiters],
+    }
+
+
+def _contender(contender: list[Any]) -> dict[str, object]:
+    name, value, token, lease_ms = contender
+    return {
+        "id": Excerpt(*name),
+        "value": value and Excerpt(*value),
+        "token": token and token.decode(errors="replace"),  # too large for JavaScript
+        "lease_ms": lease_ms,
+    }
+
+
+async def feeds(call: ApiCall) -> HttpResponse:
+    """Returns the first rows of `QUORATE.FEED LIST` with a text in the name of their stream."""
+    contains = call.arguments(_NameFilter).contains
+    rows = await call.client.call("QUORATE.FEED", "LIST")
+    matching = [row for row in rows if contains in row[0]]
+    shown = [
+        {
+            "stream": stream,
+            "prefix": prefix,
+            "max_length": max_length,
+            "length": length,
+            "last": last.decode(),
+            "oldest": oldest.decode(),
+        }
+        for stream, prefix, max_length, length, last, oldest in matching[:SHOWN_FEEDS]
+    ]
+    return json_response({"count": len(rows), "feeds": shown, "is_cut": len(shown) < len(matching)})

@@ -11,8 +11,8 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.client.connection.ask import NoAnswerError
 from quorate.client.drivers.notices import silence_notices
-from quorate.runtime.files.temporary import temporary_folder
-from quorate.server.process.background_output import write_output_in_background
+from quorate.runtime.files.directories import temporary_folder
+from quorate.server.process.output import write_output_in_background
 from quorate.testing.demo.display import Display, PlainDisplay
 from quorate.testing.demo.steps import MIN_APPENDS, Demo, DemoFailedError, DemoResult
 from quorate.tools.local_cluster.cluster import LocalCluster

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from quorate.cli.main import main
-from quorate.server.environment import ServerEnvironment
+from quorate.server.config import ServerEnvironment
 from quorate.testing.proxies import ProxyTable
 
 

@@ -15,8 +15,8 @@ import uvloop
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
 from quorate.client.drivers.notices import silence_notices
-from quorate.runtime.files.temporary import temporary_folder
-from quorate.server.process.background_output import write_output_in_background
+from quorate.runtime.files.directories import temporary_folder
+from quorate.server.process.output import write_output_in_background
 from quorate.testing.checker.page import render as render_history
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 from quorate.cli.main import main
 from quorate.runtime.files.disk import DirectoryDisk
-from quorate.server.environment import ServerEnvironment
+from quorate.server.config import ServerEnvironment
 from quorate.testing.proxies import ProxyTable
 from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
 

@@ -8,8 +8,8 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import IO
 
+from quorate.runtime.files.directories import temporary_folder
 from quorate.runtime.files.kinds import FileKind
-from quorate.runtime.files.temporary import temporary_folder
 from quorate.runtime.files.unpacking import CONTAINERS, Unpacked, UnpackError, unpacked
 from quorate.tools.importing import neighbours
 from quorate.tools.importing.aof.layout import (

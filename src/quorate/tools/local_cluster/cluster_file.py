@@ -23,7 +23,7 @@ import msgspec
 
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import MAX_NODE_ID, NodeId
-from quorate.runtime.files.ignored_directory import make_ignored_directory
+from quorate.runtime.files.directories import make_ignored_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.files.text_files import TextError, read_text
 from quorate.runtime.net.local_ports import LOOPBACK

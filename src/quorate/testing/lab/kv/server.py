@@ -22,7 +22,7 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.messages import Forward, PeerMessage
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import NEVER, SessionLimits, SnapshotSettings
-from quorate.server.batcher import Batcher
+from quorate.server.batching import Batcher
 from quorate.testing.lab.environment.costs import Costs
 from quorate.testing.lab.environment.network import ClientEnd
 from quorate.testing.lab.environment.peer_calls import PeerCalls

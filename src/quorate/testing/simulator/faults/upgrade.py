@@ -132,7 +132,7 @@ class Upgrade:
             self._let_clocks_lie()
 
     def _set_clocks_back(self) -> None:
-        """Sets all clocks back, and has them read as `server.life.clock_exchange` does."""
+        """Sets all clocks back, and has them read as `server.peers.queries` does."""
         for server in self._running:
             server.clock.unix_error_ms = -self._set_back_ms
         for server in self._running:

@@ -8,7 +8,7 @@ simulator (`timing`), after a charged time in the lab, and by hand in the tests 
 3. For the first of the `jobs` that they have left: `run_job`, then `report_job`.
 
 A turn is due after each event, each `sync` and each `report_job`, unless a follower postpones it
-(`server.postponer`).
+(`server.batching`).
 
 Jobs work on snapshots and backups, one after another and beside the log. A job's `run` uses the
 disk, and its `report` gives the result to the node. The node may run between any two steps, and the

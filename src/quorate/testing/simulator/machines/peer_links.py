@@ -44,7 +44,7 @@ from quorate.wire.peer_hello import (
 )
 
 _DISMISSAL_US = 1_000_000
-"""As `server.ports.peer_links.DISMISSAL_S`."""
+"""As `server.peers.links.DISMISSAL_S`."""
 _REVIEW_EVERY_US = 250_000
 """As in `server.life.founding.attend_founding`."""
 

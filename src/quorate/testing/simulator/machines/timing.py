@@ -11,7 +11,7 @@ from functools import partial
 from typing import Protocol
 
 from quorate.raft.messages import PeerMessage
-from quorate.server.postponer import Postponer
+from quorate.server.batching import Postponer
 from quorate.testing.simulator.machines.driver import MemoryDriver, WriteChunk, WritePart
 from quorate.testing.simulator.machines.process import Process
 from quorate.testing.simulator.machines.scheduler import ServerClock

@@ -1,0 +1,86 @@
+"""The directories that commands write to: their names, their creation and their free space."""
+
+import os
+import shutil
+import tempfile
+import threading
+import weakref
+from collections.abc import Callable
+from pathlib import Path
+
+PERIOD_S = 1.0
+
+
+def directory_name_problem(name: str) -> str:
+    """Says what is wrong with a name that is empty, has quotes around it, or an unexpanded `~`.
+
+    An empty name comes from an unset variable. The others would create a new directory below the
+    working directory, and in a container the data would be lost with the container. Returns an
+    empty string if the name is fine, or if a directory of this name exists.
+    """
+    if not name:
+        return "the directory name is empty"
+    problem = ""
+    if name != name.strip("\"' \t\r\n"):
+        problem = f"the directory name {name!r} has quotes or spaces around it: remove them"
+    elif name.startswith("~"):
+        problem = f"the ~ in the directory name {name!r} was not expanded: write the full path"
+    return "" if problem and Path(name).exists() else problem
+
+
+def make_ignored_directory(path: Path) -> None:
+    """Makes a directory that Git ignores. One that exists is left as it is: it may be a project."""
+    if not path.is_dir():
+        path.mkdir(parents=True, exist_ok=True)
+        (path / ".gitignore").write_text("*\n")
+
+
+class TemporaryFolderError(OSError):
+    """No temporary folder can be written; the message says what to do."""
+
+
+def temporary_folder() -> Path:
+    """Returns the first writable one of `TMPDIR`, the system's folders and the current folder.
+
+    Raises:
+        TemporaryFolderError: there is none.
+    """
+    try:
+        return Path(tempfile.gettempdir())
+    except FileNotFoundError:
+        usual = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - only named
+        raise TemporaryFolderError(
+            f"cannot write temporary files in {usual}: set TMPDIR to a folder that can be written"
+        ) from None
+
+
+def free_bytes(directory: str) -> int | None:
+    """Returns the space that a process without privileges may use; None if that is not known."""
+    try:
+        return shutil.disk_usage(directory).free
+    except OSError:
+        return None
+
+
+class FreeSpace:
+    """Measures in a thread, because a network file system that hangs would stop the node."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._bytes = free_bytes(directory)
+        measure = weakref.WeakMethod(self._measure)  # the thread ends when this object is gone
+        threading.Thread(target=_repeat, args=(measure,), name="free-space", daemon=True).start()
+
+    def read(self) -> int | None:
+        """Returns the last measurement."""
+        return self._bytes
+
+    def _measure(self) -> None:
+        self._bytes = free_bytes(self._directory)
+
+
+def _repeat(reference: "weakref.WeakMethod[Callable[[], None]]") -> None:
+    while (work := reference()) is not None:
+        work()
+        del work
+        threading.Event().wait(PERIOD_S)  # `time.sleep` fails under libfaketime

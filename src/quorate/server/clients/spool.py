@@ -1,0 +1,402 @@
+"""Input of clients that the node cannot take yet: in memory at first, then in a file.
+
+All clients share one file without a name, which exists only while it is used. It is in the data
+directory, because a container may have no other place to write. A thread does all work on it.
+
+If there is no room for the rest of a pipeline, each of its commands gets an error.
+With fewer replies than commands, a client would take the end of the connection for a failure, and
+send the whole pipeline again. The connection cannot continue either: the refused commands may have
+been meant to begin a transaction or to choose a database.
+"""
+
+import asyncio
+import os
+import tempfile
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, Protocol
+
+from quorate.node.limits import NodeLimits
+from quorate.runtime.files.directories import free_bytes
+from quorate.runtime.process import resident_bytes
+from quorate.server.disk.disk_thread import DiskThread
+from quorate.storage.errors import StorageError
+from quorate.wire.errors import ProtocolError
+from quorate.wire.resp_parser import RequestParser
+from quorate.wire.resp_reply import encode_error
+
+BLOCK_BYTES = 256 * 1024
+LEAST_READ_BYTES = 16 * 1024
+"""Without room in memory, this much is read from the file at a time."""
+LOG_RESERVE_BYTES = 256 * 1024 * 1024
+"""Space that stays free for the log, in addition to the space for a snapshot."""
+_GROWTH_BYTES = 8 * 1024 * 1024
+"""The free space is checked whenever the file has grown by this much."""
+_HELPFUL_FRACTION = 16
+
+REFUSAL = encode_error(
+    "ERR", "pipeline exceeds maximum allowed size: not executed. Read replies while you send"
+)
+QUIET_US = 200_000
+"""When no input has come for this time, the pipeline is taken to be complete."""
+LONGEST_US = 5_000_000
+"""After this time of refusing, the connection ends as soon as all its commands have replies."""
+_ERRORS_AT_A_TIME = 512
+
+
+class _File:
+    """Blocks on the disk, by number. Only the thread uses it."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._file: IO[bytes] | None = None
+        self._allowed_bytes = 0
+
+    def write(self, place: int, data: bytes) -> bool:
+        """Returns whether the block was written. The file takes at most half of the spare space."""
+        offset = place * BLOCK_BYTES
+        if offset >= self._allowed_bytes:
+            spare = (free_bytes(self._directory) or 0) - LOG_RESERVE_BYTES - resident_bytes()
+            if offset + _GROWTH_BYTES > spare:
+                return False
+            self._allowed_bytes = offset + _GROWTH_BYTES
+        try:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile(buffering=0, dir=self._directory)  # noqa: SIM115
+            return os.pwrite(self._file.fileno(), data, offset) == len(data)
+        except OSError:
+            return False
+
+    def read(self, place: int, start: int, size: int) -> bytes:
+        assert self._file is not None
+        try:
+            return os.pread(self._file.fileno(), size, place * BLOCK_BYTES + start)
+        except OSError as error:
+            raise StorageError(f"cannot read a file in {self._directory}: {error}") from error
+
+    def close(self) -> None:
+        self._allowed_bytes = 0
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+
+
+@dataclass(slots=True, eq=False)
+class _Block:
+    """A part of one client's input.
+
+    Attributes:
+        size: its length in bytes.
+        data: None while it is only in the file.
+        place: its block number in the file, if it has one.
+        taken: how many of its bytes were taken out.
+        is_busy: the thread writes or reads it.
+        is_dropped: it is no longer needed.
+    """
+
+    size: int
+    data: bytes | None
+    place: int | None = None
+    taken: int = 0
+    is_busy: bool = False
+    is_dropped: bool = False
+
+
+class SpoolHolder(Protocol):
+    """A client with a spool."""
+
+    @property
+    def spooled_bytes(self) -> int: ...
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has stopped both sending and reading."""
+        ...
+
+    def overflow(self) -> None:
+        """Refuses the rest of its pipeline, which empties its spool."""
+        ...
+
+
+class SpoolSpace:
+    """The memory and the file of all spools of a node.
+
+    Args:
+        directory: where the file is created.
+        limits: bound the memory and the file.
+        on_failure: called if the file cannot be read.
+
+    Attributes:
+        memory_bytes: the size of the input that is in memory.
+        holders: the clients whose pipelines have not been refused.
+        filling: the spools of the clients that do not read.
+        unflushed: the spools with input that does not fill a block yet.
+    """
+
+    def __init__(
+        self, directory: str, limits: NodeLimits, on_failure: Callable[[StorageError], None]
+    ) -> None:
+        self.memory_bytes = 0
+        self.holders: set[SpoolHolder] = set()
+        self.filling: set[Spool] = set()
+        self.unflushed: set[Spool] = set()
+        self._waiting: set[Callable[[], None]] = set()
+        self._max_memory_bytes = limits.node_output_bytes // 4
+        self._max_places = limits.node_spool_bytes // BLOCK_BYTES
+        self._file = _File(directory)
+        self._thread = DiskThread(asyncio.get_running_loop(), "spool", on_failure=on_failure)
+        self._places = 0  # of the file
+        self._free_places: list[int] = []
+        self._unplaced: set[_Block] = set()  # in memory only because the file was full
+        self._writes = 0
+        self._refuses_from = 0.0
+
+    @property
+    def has_room(self) -> bool:
+        """Whether more input may be added."""
+        return self.memory_bytes < self._max_memory_bytes
+
+    @property
+    def share_bytes(self) -> int:
+        """How much one client may add at a time."""
+        return self._max_memory_bytes // 2 // max(1, len(self.filling))
+
+    def wait_for_room(self, wake: Callable[[], None]) -> None:
+        """Calls `wake` once, when there may be room again."""
+        self._waiting.add(wake)
+        self._make_room()
+
+    def stop_waiting(self, wake: Callable[[], None]) -> None:
+        self._waiting.discard(wake)
+
+    def choose_refused(self, waiting: SpoolHolder, pause_s: float) -> list[SpoolHolder]:
+        """Returns the clients that lose their pipelines, because one has found no room in time.
+
+        These are all idle ones, unless that would hardly help. Otherwise they are all that hold at
+        least the average: one by one, the last would wait until it times out and sends again. There
+        are none within `pause_s` of the last choice, whose room may be enough.
+        """
+        now = asyncio.get_running_loop().time()
+        if now < self._refuses_from:
+            return []
+        self._refuses_from = now + pause_s
+        holders = [each for each in self.holders if each.spooled_bytes or each is waiting]
+        idle = [each for each in holders if each.is_idle]
+        if sum(each.spooled_bytes for each in idle) > waiting.spooled_bytes // _HELPFUL_FRACTION:
+            return idle
+        average = sum(each.spooled_bytes for each in holders) // len(holders)
+        return [each for each in holders if each.spooled_bytes >= average]
+
+    def _make_room(self) -> None:
+        if self._waiting and not self._writes:
+            for spool in list(self.unflushed):
+                spool.flush()
+
+    def close(self) -> None:
+        self._thread.close()
+        self._file.close()
+
+    def store(self, block: _Block) -> None:
+        """Moves a block to the file, if half of the memory is taken and the file has room."""
+        if self.memory_bytes < self._max_memory_bytes // 2:
+            return
+        if self._free_places:
+            block.place = self._free_places.pop()
+        elif self._places < self._max_places:
+            block.place = self._places
+            self._places += 1
+        else:
+            self._unplaced.add(block)
+            return
+        assert block.data is not None
+        block.is_busy = True
+        self._writes += 1
+        self._thread.do(
+            partial(self._file.write, block.place, block.data), partial(self._stored, block)
+        )
+
+    def _stored(self, block: _Block, is_written: bool) -> None:  # noqa: FBT001 - a result
+        self._writes -= 1
+        block.is_busy = False
+        if block.is_dropped:
+            self.drop(block)
+        elif is_written:
+            block.data = None
+            self.free_memory(block.size)
+        else:
+            self._free_place(block)
+            self._unplaced.add(block)
+        self._make_room()
+
+    def load(self, block: _Block, most: int, then: Callable[[bytes], None]) -> None:
+        """Reads the next bytes of a block into memory; only a few if there is no room."""
+        assert block.place is not None
+        size = min(block.size - block.taken, most if self.has_room else LEAST_READ_BYTES)
+
+        def loaded(data: bytes) -> None:
+            block.is_busy = False
+            if block.is_dropped:
+                self.drop(block)
+                self.free_memory(size)
+            else:
+                then(data)
+
+        block.is_busy = True
+        self.memory_bytes += size
+        self._thread.do(partial(self._file.read, block.place, block.taken, size), loaded)
+
+    def drop(self, block: _Block) -> None:
+        """Frees the memory and the place of a block, as soon as the thread is done with it."""
+        block.is_dropped = True
+        self._unplaced.discard(block)
+        if not block.is_busy:
+            had_place = block.place is not None
+            self._free_place(block)
+            self.free_memory(0 if block.data is None else block.size)
+            if had_place and self._unplaced:
+                self.store(self._unplaced.pop())
+
+    def free_memory(self, size: int) -> None:
+        self.memory_bytes -= size
+        if self._waiting and self.has_room:
+            for wake in self._waiting:
+                asyncio.get_running_loop().call_soon(wake)
+            self._waiting.clear()
+
+    def _free_place(self, block: _Block) -> None:
+        if block.place is None:
+            return
+        self._free_places.append(block.place)
+        block.place = None
+        if len(self._free_places) == self._places:
+            self._places, self._free_places = 0, []
+            self._thread.do(self._file.close, lambda _: None)
+
+
+class Spool:
+    """The input of one client, first in, first out.
+
+    Args:
+        space: the memory and the file that all spools share.
+        on_loaded: called when `take` has data again, after it had none because of the file.
+
+    Attributes:
+        size: how many bytes it holds; read-only.
+    """
+
+    def __init__(self, space: SpoolSpace, on_loaded: Callable[[], None]) -> None:
+        self.size = 0
+        self._space = space
+        self._on_loaded = on_loaded
+        self._blocks: deque[_Block] = deque()
+        self._newest = bytearray()  # less than a block
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._blocks and not self._newest
+
+    def add(self, data: bytes | memoryview) -> None:
+        self._space.memory_bytes += len(data)
+        self.size += len(data)
+        self._newest += data
+        while len(self._newest) >= BLOCK_BYTES:
+            self._space.store(self._end_block())
+        if self._newest:
+            self._space.unflushed.add(self)
+
+    def flush(self) -> None:
+        """Lets the newest input go to the file, although it does not fill a block."""
+        self._space.store(self._end_block())
+
+    def _end_block(self) -> _Block:
+        data = bytes(self._newest[:BLOCK_BYTES])
+        self._newest = self._newest[BLOCK_BYTES:]
+        self._space.unflushed.discard(self)
+        self._blocks.append(_Block(len(data), data))
+        return self._blocks[-1]
+
+    def take(self, most: int) -> bytes:
+        """Returns the oldest bytes; none if they have to be read from the file first."""
+        block = self._blocks[0] if self._blocks else self._end_block()
+        if block.data is None:
+            if not block.is_busy:
+                self._space.load(block, most, self._loaded)
+            return b""
+        data = block.data[block.taken : block.taken + most]
+        self._remove(len(data))
+        self.size -= len(data)
+        return data
+
+    def _loaded(self, data: bytes) -> None:
+        self._remove(len(data))
+        self._blocks.appendleft(_Block(len(data), data))
+        self._on_loaded()
+
+    def _remove(self, size: int) -> None:
+        block = self._blocks[0]
+        block.taken += size
+        if block.taken == block.size:
+            self._space.drop(self._blocks.popleft())
+
+    def clear(self) -> None:
+        self.size = 0
+        while self._blocks:
+            self._space.drop(self._blocks.popleft())
+        self._space.free_memory(len(self._newest))
+        self._space.unflushed.discard(self)
+        self._newest = bytearray()
+
+
+class RefusedPipeline:
+    """Counts the commands in a client's input, and answers them.
+
+    Args:
+        parser: has read the client's earlier input.
+
+    Attributes:
+        due_at: when the last earlier command was answered; None before that.
+        has_ended: whether the last error was taken; read-only.
+    """
+
+    def __init__(self, parser: RequestParser, now: int) -> None:
+        self.due_at: int | None = None
+        self.has_ended = False
+        self._parser = parser
+        self._unanswered = parser.stop_keeping()
+        self._input_at = now
+
+    @property
+    def missing_bytes(self) -> int:
+        """How many bytes the client has yet to send of a long argument."""
+        return self._parser.missing_bytes
+
+    def receive(self, data: bytes, now: int) -> None:
+        self._input_at = now
+        try:
+            self._unanswered += len(self._parser.receive(data))
+        except ProtocolError as error:
+            self._unanswered += len(error.requests) + 1
+
+    def take_errors(self, now: int, *, has_input: bool) -> bytes:
+        """Returns the next replies to send.
+
+        The last one is held back until the connection ends, so that the client does not use the
+        connection for other commands meanwhile.
+
+        Args:
+            now: the present time.
+            has_input: whether input was read that has not reached `receive` yet.
+        """
+        if self.due_at is None:
+            return b""
+        if self._unanswered > 1:
+            count = min(self._unanswered - 1, _ERRORS_AT_A_TIME)
+            self._unanswered -= count
+            return REFUSAL * count
+        if has_input:
+            return b""
+        is_complete = now >= self._input_at + QUIET_US and not self._parser.is_inside_request
+        self.has_ended = is_complete or now >= self.due_at + LONGEST_US
+        return REFUSAL * self._unanswered if self.has_ended else b""

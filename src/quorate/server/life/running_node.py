@@ -1,0 +1,226 @@
+"""Puts a node together with its store, its threads, its links to peers and its driver.
+
+`life.cycle` does that for each run, in a server and inside a program.
+"""
+
+import asyncio
+import contextlib
+import logging
+import random
+import secrets
+from collections.abc import Callable
+
+import msgspec
+
+from quorate.node.node import Node
+from quorate.node.service import Service
+from quorate.protocol.status import NodeInfo
+from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
+from quorate.server.config import ServerConfig, check_identity
+from quorate.server.disk.log_writer import LogWriter
+from quorate.server.disk.snapshot_worker import BackupWorker, SnapshotWorker
+from quorate.server.driver import Driver
+from quorate.server.life.healing import HealingOrderedError
+from quorate.server.peers.links import PeerLinks
+from quorate.server.ports.listening import Listeners
+from quorate.server.ports.node_tls import NodeTls
+from quorate.storage.disk import Disk
+from quorate.storage.identity import UNNAMED_MACHINE, load_identity, save_identity
+from quorate.storage.store import Store
+from quorate.wire.announcement import COMPARISON, FEATURES
+from quorate.wire.peer_hello import Hello
+
+log = logging.getLogger("quorate")
+
+
+def initialize_store(
+    config: ServerConfig, disk: Disk, tls: NodeTls | None, cluster_id: str
+) -> None:
+    """Initializes an empty directory for a founding member, or for a node that will be added."""
+    if tls is not None:
+        tls.set_cluster(cluster_id)
+    Store.initialize(
+        disk,
+        cluster_id=cluster_id,
+        node=config.node,
+        data_id=secrets.token_hex(16),
+        members=config.members if config.initialize is not None else (),
+        segment_size=config.segment_size,
+    )
+
+
+def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls | None) -> Store:
+    """Opens the node's directory, and marks it if it holds the state of a program.
+
+    Raises:
+        CertificateError: the certificate is for another node or cluster than the directory.
+        StartError: the directory belongs to another node or cluster, or has another kind of data.
+    """
+    # Checked first, because opening the store writes: it counts the start.
+    identity = load_identity(disk)
+    check_identity(config, identity)
+    if tls is not None:
+        tls.set_cluster(identity.cluster_id)
+    if config.is_embedded and not identity.machine:
+        name = UNNAMED_MACHINE if service.announced is None else service.announced.name
+        save_identity(disk, msgspec.structs.replace(identity, machine=name))
+    return Store.open(disk, segment_size=config.segment_size)
+
+
+class RunningNode:
+    """A node on the running event loop. Call `start`, `driver.leave`, `stop` and `close` in turn.
+
+    Args:
+        config: the node's addresses and settings.
+        service: what the node replicates.
+        store: from `open_store`; the caller closes it after this node.
+        peers: the sockets on which the node listens for other nodes.
+        tls: None for plain text.
+        process: what the status reports of the process. The facts of the node are added here.
+        on_failure: called with an error after which the node must not go on.
+        connect_address: returns where to connect in order to reach the address of a peer.
+
+    Attributes:
+        node: the node without I/O.
+        links: its connections to other nodes.
+        driver: performs the node's I/O, and holds its clients.
+    """
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        service: Service,
+        store: Store,
+        peers: Listeners,
+        *,
+        tls: NodeTls | None,
+        process: NodeInfo,
+        on_failure: Callable[[BaseException], None],
+        connect_address: Callable[[str], str] = str,
+    ) -> None:
+        self.config, self.store, self.tls = config, store, tls
+        self.connect_address = connect_address
+        self._service, self._peers = service, peers
+        loop, rng = asyncio.get_running_loop(), random.Random(secrets.randbits(64))
+        self._on_failure = on_failure
+        with contextlib.ExitStack() as threads:
+            self._log = LogWriter(store, loop, on_failure=self._fail, on_warning=log.warning)
+            threads.callback(self._log.close)
+            self._snapshots = SnapshotWorker(
+                store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
+            )
+            threads.callback(self._snapshots.close)
+            self.node = self._new_node(process, rng)
+            if config.is_embedded and config.rejoins:
+                self.node.founding.waits_alone = len(store.identity.members) == 1
+            self.node.meter.disk.measure_snapshot_wait_ms = self._snapshots.measure_wait_ms
+            self.links = PeerLinks(
+                self._hello(),
+                self.node.raft.membership,
+                store=store,
+                rng=rng,
+                founding=self.node.founding,
+                given_addresses={member.id: member.peer_address for member in config.members},
+                connect_address=connect_address,
+                on_failure=self._fail,
+                tls=tls,
+            )
+            self.node.meter.peer_traffic = self.links.traffic
+            self.driver = Driver(
+                self.node,
+                loop,
+                peers=self.links,
+                log=self._log,
+                snapshots=self._snapshots,
+                backups=BackupWorker(store, loop),
+                on_failure=self._fail,
+                save_users=store.remember_users,
+                save_quarantine=store.mark_quarantined,
+                on_healing=lambda: on_failure(HealingOrderedError(self.other_servers())),
+                tls=tls,
+            )
+            self._threads = threads.pop_all()
+        self._log.start(self.driver.written)
+        self._snapshots.start(self.driver)
+        self.links.start(self.driver)
+
+    async def start(self) -> None:
+        """Accepts the connections of other nodes, and schedules the first turn."""
+        if self.tls is not None:
+            self.tls.watch(self.links.end_revoked_links)
+        await self._peers.accept(self.links.incoming_protocol)
+        self.driver.start()
+
+    async def stop(self) -> None:
+        """Stops the node at once, and closes its connections to clients and other nodes."""
+        self.driver.stop()
+        self.driver.clients.abort_all()
+        if self.tls is not None:
+            self.tls.close()
+        self._peers.close()
+        await self.links.close()
+
+    def close(self) -> None:
+        """Waits for the writes in progress, and stops the threads."""
+        self._threads.close()
+
+    def other_servers(self) -> tuple[str, ...]:
+        """Returns the client addresses of the other members."""
+        others = (m for m in self.node.raft.configuration.members if m.id != self.config.node)
+        return tuple(member.client_address for member in others if member.client_address)
+
+    def _fail(self, error: BaseException) -> None:
+        self.driver.stop()
+        self._on_failure(error)
+
+    def _new_node(self, process: NodeInfo, rng: random.Random) -> Node:
+        config, store = self.config, self.store
+        info = msgspec.structs.replace(
+            process,
+            client_address=config.client_address,
+            peer_address=config.peer_address,
+            cluster_id=store.identity.cluster_id,
+            data_id=store.identity.data_id,
+            started_ms=wall_clock_ms(),
+            memory_bytes=config.memory.size,
+            has_listen_options=bool(config.listen_client or config.listen_peer),
+            peer_sockets=self._peers.addresses,
+            tls_mode="off" if self.tls is None else self.tls.settings.mode,
+            list_certificates=tuple if self.tls is None else self.tls.statuses,
+            is_embedded=config.is_embedded,
+        )
+        return Node(
+            store.identity,
+            durable=store.take_durable_state(),
+            rng=rng,
+            now=monotonic_us(),
+            settings=config.settings,
+            raft_state_bytes=store.raft_state_bytes,
+            info=info,
+            service=self._service,
+            users=store.users,
+            quarantine=store.quarantine,
+            timer=SliceClock(),
+        )
+
+    def _hello(self) -> Hello:
+        config, identity, raft = self.config, self.store.identity, self.node.raft
+        omitted = (COMPARISON,) if self._service.new_hash is None else ()
+        return Hello(
+            cluster_id=identity.cluster_id,
+            sender=identity.node,
+            to=None,
+            data_id=identity.data_id,
+            boot=identity.boot,
+            client_address=config.client_address,
+            peer_address=config.peer_address,
+            life=secrets.token_hex(8),
+            has_joined=not identity.members,
+            levels=config.settings.levels,
+            features=tuple(feature for feature in FEATURES if feature not in omitted),
+            first_term=raft.current_term,
+            first_index=raft.last_index,
+            memory_bytes=config.memory.size,
+            machine=self._service.announced,
+            is_embedded=config.is_embedded,
+        )

@@ -1,0 +1,144 @@
+"""What a node asks the other members outside of Raft.
+
+- **Relayed commands** of its clients (`QUORATE.ASK`), at their client ports.
+- **The members' list**, at their client ports, when a certificate does not fit its own list. A
+  certificate without a node's URI proves a node by its host in that list. A node that joins has no
+  list yet, and one that was down may have a list without the present leader. It would refuse the
+  only node that sends it a newer one.
+- **Their clocks**, over the links, so that it notices when a clock is set.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+
+from quorate.client.connection.access import Access
+from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask, read_status
+from quorate.node.calls.requests import RelayedCommand
+from quorate.node.node import Node
+from quorate.protocol.replies import ErrorReply, Reply
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
+from quorate.runtime.background import running_tasks
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
+from quorate.server.peers.connection import PeerProtocol
+from quorate.server.peers.links import PeerLinks
+from quorate.server.ports.node_tls import NodeTls
+from quorate.wire.clock_message import ClockAnswer, ClockMessage, ClockQuestion
+from quorate.wire.resp_client import ReceivedReply
+
+RELAY_TIMEOUT_S = 2.0
+"""How long another member has to answer."""
+
+INQUIRY_PAUSE_S = 1.0
+"""The shortest time between two inquiries."""
+REFUSED_PAUSE_S = 60.0
+"""The pause after all answers were refusals: failed logins slow down those of the same address."""
+_ANSWER_TIMEOUT_S = 2.0
+
+READ_PERIOD_S = 0.5
+
+log = logging.getLogger("quorate")
+
+
+class RelayClient:
+    """Sends each command over a connection of its own, with the login of its client.
+
+    Args:
+        tls: this node's TLS contexts; None for plain text.
+        on_reply: gets the ticket of each command and its reply, or an error in its place.
+    """
+
+    def __init__(self, tls: NodeTls | None, on_reply: Callable[[int, Reply], None]) -> None:
+        self._tls = tls
+        self._on_reply = on_reply
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def send(self, ticket: int, address: str, relayed: RelayedCommand) -> None:
+        """Begins to send a command to the client port of a member."""
+        task = asyncio.create_task(self._ask(ticket, address, relayed))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def close(self) -> None:
+        """Cancels the commands that have no reply yet."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def _ask(self, ticket: int, address: str, relayed: RelayedCommand) -> None:
+        reply: ReceivedReply
+        username, password = relayed.login or (None, None)
+        access = Access(username, password, None if self._tls is None else self._tls.as_client())
+        try:
+            reply = await ask(address, *relayed.command, timeout_s=RELAY_TIMEOUT_S, access=access)
+        except NoAnswerError as error:
+            reply = ErrorReply("TRYAGAIN", str(error))
+        self._on_reply(ticket, reply)
+
+
+async def inquire_when_needed(
+    links: PeerLinks,
+    cluster_id: str,
+    servers: Callable[[], Sequence[str]],
+    access: Callable[[], Access],
+) -> None:
+    """Runs until it is cancelled.
+
+    Args:
+        links: report when a list is needed, and get it.
+        cluster_id: identifies this node's cluster.
+        servers: returns the client addresses of the nodes to ask.
+        access: returns how to log in there.
+    """
+    while True:
+        await links.has_unknown_host.wait()
+        answers = await asyncio.gather(*(_ask(server, access()) for server in servers()))
+        statuses = [answer for answer in answers if isinstance(answer, NodeStatus)]
+        refusals = [str(answer) for answer in answers if isinstance(answer, AccessRefusedError)]
+        for status in statuses:
+            if status.cluster_id == cluster_id and status.members:
+                addresses = {NodeId(member.id): member.peer_address for member in status.members}
+                links.members_reported(addresses, status.configuration_index)
+        links.has_unknown_host.clear()
+        if refusals and not statuses:
+            log.warning("cannot ask for the members' list: %s", "; ".join(refusals))
+            await asyncio.sleep(REFUSED_PAUSE_S)
+        else:
+            await asyncio.sleep(INQUIRY_PAUSE_S)
+
+
+async def _ask(server: str, access: Access) -> NodeStatus | NoAnswerError:
+    try:
+        return await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
+    except NoAnswerError as error:
+        return error
+
+
+@contextlib.contextmanager
+def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
+    """Reads the clocks periodically, so that the node notices when one of them is set."""
+    links.on_clock_message = partial(_receive, node)
+    with running_tasks(_keep_asking(node, links)):
+        yield
+
+
+async def _keep_asking(node: Node, links: PeerLinks) -> None:
+    while True:
+        await asyncio.sleep(READ_PERIOD_S)
+        before = monotonic_us()
+        answer = ClockAnswer(before, wall_clock_ms(), 0)
+        node.level.dates.answered(node.raft.me, answer, monotonic_us())
+        for link in links.outgoing():
+            link.send_clock_message(ClockQuestion(monotonic_us()))
+
+
+def _receive(node: Node, link: PeerProtocol, message: ClockMessage) -> None:
+    assert link.peer is not None
+    dates, now = node.level.dates, monotonic_us()
+    if isinstance(message, ClockQuestion):
+        date_ms = dates.date_as_leader(now) or 0
+        link.send_clock_message(ClockAnswer(message.asked_at, wall_clock_ms(), date_ms))
+    else:
+        dates.answered(link.peer, message, now)

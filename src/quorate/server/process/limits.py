@@ -1,0 +1,116 @@
+"""Fits a server to the limits of its process: open files and memory.
+
+The limit of its cgroup on memory may change while the server runs.
+Status, findings, the allocator and defragmentation follow at once. The limits for clients and the
+size of the log stay until a restart: lowering them would refuse requests that are under way.
+`maxmemory` is the cluster's, so the node only reports when it no longer fits.
+"""
+
+import asyncio
+import logging
+import resource
+from collections.abc import Callable
+
+import msgspec
+
+from quorate.node.cluster.peer_admission import MAX_NON_MEMBER_PEERS, MAX_PENDING_HANDSHAKES
+from quorate.node.memory_plan import MemoryPlan
+from quorate.node.settings import NodeSettings
+from quorate.raft.configuration import MAX_MEMBERS
+from quorate.runtime.process import within_cgroup
+from quorate.server.config import ServerConfig
+from quorate.server.life.running_node import RunningNode
+from quorate.server.ports.handshakes import MAX_TLS_HANDSHAKES, handshake_limit
+from quorate.server.process.memory_tuning import reuse_memory_of_large_values
+from quorate.server.web.port import http_connection_limit
+from quorate.wire.resp_limits import MIB
+
+FILES_PER_PEER = 3
+"""One connection in each direction, and a second attempt at another address."""
+OWN_FILES = 32
+"""The log and its next segments, snapshots, listening sockets, the event loop."""
+OTHER_FILES = (
+    FILES_PER_PEER * (MAX_MEMBERS + MAX_NON_MEMBER_PEERS) + MAX_PENDING_HANDSHAKES + OWN_FILES
+)
+"""Open files besides those of clients, in the largest cluster."""
+FILES_PER_HTTP_CONNECTION = 3
+"""Its own socket, the socket of a pending handshake, and one to a node that is being added."""
+
+CHECK_PERIOD_S = 1.0
+
+log = logging.getLogger("quorate")
+
+
+def fit_open_files(
+    settings: NodeSettings, *, tls_ports: int = 0, has_http: bool = False
+) -> NodeSettings:
+    """Raises this process's limit on open files, or else lowers the limit on clients.
+
+    Otherwise clients could take the last file descriptor, which the log needs for its next segment
+    or a peer for its connection. If very few files may be open, half of them are for clients: the
+    rest is enough for the peers of a small cluster.
+    """
+    limits = settings.limits
+    http_files = FILES_PER_HTTP_CONNECTION * http_connection_limit() if has_http else 0
+    wanted = limits.max_connections + OTHER_FILES + http_files + tls_ports * MAX_TLS_HANDSHAKES
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY or soft >= wanted:
+        return settings
+    allowed = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+    free = allowed - http_files - tls_ports * handshake_limit()
+    connections = max(free - OTHER_FILES, free // 2)
+    if connections >= limits.max_connections:
+        return settings
+    log.warning(
+        "at most %d clients may connect, not %d: this process may open only %d files. Raise "
+        "that limit (`ulimit -Hn`, LimitNOFILE= in a unit file)",
+        connections,
+        limits.max_connections,
+        allowed,
+    )
+    limits = msgspec.structs.replace(limits, max_connections=connections)
+    return msgspec.structs.replace(settings, limits=limits)
+
+
+class MemoryLimit:
+    """The memory that the process may use now.
+
+    Args:
+        config: has the memory at the start.
+        read_cgroup_limit: see `ServerEnvironment`.
+    """
+
+    def __init__(self, config: ServerConfig, read_cgroup_limit: Callable[[], int | None]) -> None:
+        self._config = config
+        self._read = read_cgroup_limit
+        self._memory = config.memory
+        self._cgroup = self._last_read = read_cgroup_limit()
+
+    async def follow(self, running: RunningNode) -> None:
+        """Tells a node the present limit, and each new one, until it is cancelled."""
+        while True:
+            size = self._memory.size
+            if self._config.settings.levels.highest > 1:
+                reuse_memory_of_large_values(size)
+            running.node.memory_changed(size)
+            running.links.memory_changed(size)
+            while self._memory.size == size:
+                await asyncio.sleep(CHECK_PERIOD_S)
+                self._check()
+            log.log(
+                logging.WARNING if self._memory.size < size else logging.INFO,
+                "it may now use %d MiB of memory (%s) instead of %d, which is enough for a "
+                "maxmemory of %dmb; a restart adjusts its other limits",
+                self._memory.size // MIB,
+                self._memory.source,
+                size // MIB,
+                MemoryPlan(self._memory.size).max_memory // MIB,
+            )
+
+    def _check(self) -> None:
+        before, self._last_read = self._last_read, self._read()
+        # A file that cannot be opened for a moment looks like no limit, so a change has to last.
+        if before == self._last_read != self._cgroup:
+            self._cgroup = self._last_read
+            self._memory = within_cgroup(self._config.most_memory, self._cgroup)

@@ -1,0 +1,33 @@
+"""A node without data asks the other members whether the cluster exists."""
+
+import msgspec
+import pytest
+from tests.cli.fake_servers import fake_servers, member, status
+
+from quorate.raft.configuration import Member, NodeId
+from quorate.server.config import ClusterExistsError, StartError
+from quorate.server.life.founding import Inquiry
+
+
+async def ask(**fields):
+    async with fake_servers(1) as (other,):
+        members = (Member(NodeId(1), "", "127.0.0.1:1"), Member(NodeId(2), "", other.address))
+        answer = status(2, other.address, member(1, "127.0.0.1:1"))
+        other.statuses = [msgspec.structs.replace(answer, **fields)]
+        await Inquiry("c", NodeId(1), members).ask()
+
+
+async def test_a_member_that_knows_another_directory():
+    with pytest.raises(ClusterExistsError, match="cluster c exists already, as node 2 says"):
+        await ask()
+
+
+async def test_a_member_with_the_data_of_a_recovered_cluster():
+    """Empty nodes began their cluster again beside the one that was recovered from it."""
+    with pytest.raises(StartError, match="has the data of cluster recovered") as raised:
+        await ask(cluster_id="recovered", last_index=7)
+    assert not isinstance(raised.value, ClusterExistsError)  # --rejoin must not try to join
+
+
+async def test_an_empty_member_of_another_cluster_forbids_nothing():
+    await ask(cluster_id="other", last_index=0)
