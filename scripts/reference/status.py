@@ -1,7 +1,8 @@
 """The reference of `QUORATE.STATUS`, from the docstrings of its structs."""
 
+import ast
 import inspect
-import re
+from itertools import pairwise
 from pathlib import Path
 from types import NoneType, UnionType
 from typing import Annotated, get_args, get_origin
@@ -39,9 +40,20 @@ def describe_type(annotation: object, structs: list[type[msgspec.Struct]]) -> st
     return f"[{annotation.__name__}](#{annotation.__name__.lower()})"
 
 
+def field_meanings(struct: type[msgspec.Struct]) -> dict[str, str]:
+    """Returns the docstring below each field, with a small first letter."""
+    (definition,) = ast.parse(inspect.getsource(struct)).body
+    assert isinstance(definition, ast.ClassDef)
+    meanings = {}
+    for pair in pairwise(definition.body):
+        match pair:
+            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
+                meanings[name] = text[0].lower() + text[1:]
+    return meanings
+
+
 def section(struct: type[msgspec.Struct], structs: list[type[msgspec.Struct]]) -> str:
-    summary, _, attributes = inspect.cleandoc(struct.__doc__ or "").partition("\n\nAttributes:")
-    meanings = dict(re.findall(r"^    (\w+): (.*(?:\n {8}.*)*)", attributes, re.MULTILINE))
+    summary, meanings = inspect.getdoc(struct), field_meanings(struct)
     rows = "".join(
         f"| `{field.encode_name}` | {describe_type(field.type, structs)} "
         f"| {' '.join(meanings[field.name].split()).replace('None', 'null')} |\n"

@@ -23,6 +23,7 @@ _MOVED = {
     "clerk.servers": "client.core.clerk.server_choice",
     "clerk.settings": "client.core.settings",
     "clerk.writes": "client.core.clerk.writes",
+    "protocol.comparison_status": "protocol.status",
     "raft.acceptance": "raft.follower.acceptance",
     "raft.incoming": "raft.follower.incoming",
     "raft.reads": "raft.leader.reads",

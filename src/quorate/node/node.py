@@ -36,9 +36,8 @@ from quorate.node.requests.results import QUARANTINED, REMOVED, encode_not_leade
 from quorate.node.service import TABLE, ServedMachine, Service, machine_of
 from quorate.node.serving.watch import ServingWatch
 from quorate.node.settings import NodeSettings
-from quorate.protocol.comparison_status import Quarantine
 from quorate.protocol.replies import Reply
-from quorate.protocol.status import NodeInfo, NodeStatus
+from quorate.protocol.status import NodeInfo, NodeStatus, Quarantine
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest

@@ -4,7 +4,7 @@ from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupJob
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 from quorate.replica.ready import ReplicaReady
 
 

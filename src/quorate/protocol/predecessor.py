@@ -8,12 +8,9 @@ Name = Annotated[str, msgspec.Meta(max_length=256)]
 
 
 class Predecessor(msgspec.Struct, frozen=True):
-    """A cluster that another one was restored or recovered from.
-
-    Attributes:
-        cluster_id: its id.
-        identity: its identity; empty if it had none.
-    """
+    """A cluster that another one was restored or recovered from."""
 
     cluster_id: Name
+    """Its id."""
     identity: Name
+    """Its identity; empty if it had none."""

@@ -8,15 +8,12 @@ import msgspec
 
 
 class ErrorReply(msgspec.Struct, frozen=True, gc=False):
-    """An error as a client sees it: `-CODE text`.
-
-    Attributes:
-        code: one word in capitals, for programs: `ERR`, `UNKNOWN`.
-        text: the explanation for people; may be empty.
-    """
+    """An error as a client sees it: `-CODE text`."""
 
     code: str
+    """One word in capitals, for programs: `ERR`, `UNKNOWN`."""
     text: str = ""
+    """The explanation for people; may be empty."""
 
     def __str__(self) -> str:
         return f"{self.code} {self.text}".rstrip()

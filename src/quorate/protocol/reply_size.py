@@ -13,7 +13,6 @@ def reply_bytes(reply: Reply, *, counts_all: bool = False) -> int:
     """Returns the length of all values in a reply. It may pause.
 
     Args:
-        reply: a command's reply.
         counts_all: whether errors, statuses and the items of arrays count too, as they do inside an
             entry from feature level 7 on.
     """

@@ -17,8 +17,8 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.node import Node
-from quorate.protocol.comparison_status import Quarantine
 from quorate.protocol.replies import Reply
+from quorate.protocol.status import Quarantine
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk

@@ -9,7 +9,7 @@ import contextlib
 import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 from quorate.storage.disk import Disk, read_file
 from quorate.storage.errors import DiskFullError
 

@@ -11,7 +11,7 @@ import msgspec
 from quorate.codec.errors import DecodeError
 from quorate.codec.origin import Origin
 from quorate.kv.acl.users import Users
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.storage.disk import Disk

@@ -3,15 +3,22 @@
 import io
 
 import pytest
+from tests.cli.fake_servers import status
 
-from quorate.cli.cluster.status import NodeReport, advice_on_level, describe_builds, print_tables
+from quorate.cli.cluster.status import AskedNode, advice_on_level, describe_builds, print_tables
 from quorate.cli.common.formatting import format_bytes, format_share
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.status import SnapshotProgress
 
+
+def answering(node, client_address, **fields):
+    answer = status(node, client_address, **fields)
+    return AskedNode(client_address, node, answer, is_reachable=True)
+
+
 REPORTS = [
-    NodeReport(
-        id=1,
+    answering(
+        1,
         role="leader",
         term=12,
         commit_index=1_234_567,
@@ -24,11 +31,10 @@ REPORTS = [
         snapshots_sending=(SnapshotProgress(1_234_000, 12_345_678, 119_500_000, to=3),),
         client_address="127.0.0.1:7001",
         pid=4_194_303,
-        reachable=True,
     ),
-    NodeReport(client_address="127.0.0.1:17002", reachable=False),
-    NodeReport(
-        id=3,
+    AskedNode("127.0.0.1:17002"),
+    answering(
+        3,
         role="follower",
         term=12,
         commit_index=0,
@@ -41,7 +47,6 @@ REPORTS = [
         snapshot_receiving=SnapshotProgress(1_234_000, 0, 119_500_000),
         client_address="127.0.0.1:7003",
         pid=4_194_304,
-        reachable=True,
     ),
 ]
 
@@ -83,7 +88,7 @@ def test_the_second_table_has_the_snapshots():
 
 def test_without_snapshots_there_is_no_table_of_them():
     file = io.StringIO()
-    node = NodeReport(id=1, role="leader", snapshot_index=0, client_address="a:1", reachable=True)
+    node = answering(1, "a:1", role="leader", snapshot_index=0)
     print_tables([node], file, is_terminal=False)
     assert [line.split()[1] for line in file.getvalue().splitlines()] == ["ROLE", "leader"]
 
@@ -119,14 +124,7 @@ def test_amounts():
 
 
 def report(node, level, latest_level, last_applied=5):
-    return NodeReport(
-        id=node,
-        client_address=f"127.0.0.1:700{node}",
-        reachable=True,
-        last_applied=last_applied,
-        level=level,
-        latest_level=latest_level,
-    )
+    return status(node, "", last_applied=last_applied, level=level, latest_level=latest_level)
 
 
 INSTALL = (
@@ -139,7 +137,7 @@ INSTALL = (
     ("reports", "advice"),
     [
         ([report(1, 1, 2), report(2, 1, 2)], None),
-        ([report(1, 1, 2), report(2, 1, 1), report(3, None, None)], INSTALL),
+        ([report(1, 1, 2), report(2, 1, 1), status(3, "")], INSTALL),
         ([report(1, 2, 2), report(2, 1, 2)], None),
         ([report(1, 1, 1), report(2, 1, 1)], None),
         ([report(1, 1, 2, last_applied=0)], None),
@@ -152,9 +150,9 @@ def test_advice_on_the_level(reports, advice):
 
 def test_builds_are_named():
     reports = [
-        NodeReport(id=node, build=build, client_address="", reachable=build is not None)
-        for node, build in enumerate(["compiled", "interpreted", "compiled", None], 1)
+        status(node, "", build=build)
+        for node, build in enumerate(["compiled", "interpreted", "compiled"], 1)
     ]
     said = "The core is compiled on node 1, 3, and interpreted on node 2."
     assert describe_builds(reports) == f"{said} `make compile` in a clone makes it faster."
-    assert describe_builds(reports[3:]) == ""
+    assert describe_builds([]) == ""

@@ -15,7 +15,7 @@ from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.clerk.blocking import Clerk
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.quarantine import save_quarantine
 

@@ -9,7 +9,7 @@ from quorate.admin.compare_result import RoundResult
 from quorate.admin.errors import CommandFailure
 from quorate.kv.formats import short_writes
 from quorate.node.cluster.comparison import ComparisonReport, MajorityVerdict, encode_report
-from quorate.protocol.comparison_status import DifferenceStatus
+from quorate.protocol.status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
 from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import FEATURES, LEVELS, Levels

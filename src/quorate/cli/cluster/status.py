@@ -40,144 +40,42 @@ from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import (
-    ArchiveStatus,
     CertificateStatus,
-    FindingStatus,
-    MachineStatus,
     MemberStatus,
     NodeStatus,
     SnapshotProgress,
 )
 from quorate.runtime.net.local_ports import is_listening
 
+_JSON_FIELDS = """
+id role term commit_index last_applied raft_state_bytes snapshot_index snapshot_bytes
+snapshot_age_ms snapshot_is_lost snapshot_has_failed snapshot_refusal snapshot_taking
+snapshot_receiving snapshot_restoring snapshots_sending client_address pid level latest_level build
+tls_mode certificates archive is_embedded machine findings
+"""
+"""The fields of `NodeStatus` that `--json` prints."""
 
-class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
-    """One node, as `quorate status --json` lists it.
 
-    If no answer has come from the node, only `client_address` and `reachable` are known; all other
-    fields are None.
+class AskedNode(NamedTuple):
+    """One line of the table of nodes."""
 
-    Attributes:
-        id: its number.
-        role: `follower`, `pre-candidate`, `candidate` or `leader`.
-        term: its current term.
-        commit_index: up to which index it knows the log to be committed.
-        last_applied: up to which index it has applied the log.
-        raft_state_bytes: the size of its persisted Raft state.
-        snapshot_index: the last log index that its newest snapshot covers; 0 without one.
-        snapshot_bytes: the size of that snapshot; 0 without one.
-        snapshot_age_ms: the age of that snapshot in cluster time; None without one.
-        snapshot_is_lost: whether its snapshot is unreadable; it then waits for the leader's.
-        snapshot_has_failed: whether the last snapshot that it began has failed.
-        snapshot_refusal: why, if a program's state was the cause; empty for a lack of disk space.
-        snapshot_taking: the progress of a snapshot that it is taking.
-        snapshot_receiving: the progress of a snapshot that the leader is sending to it.
-        snapshot_restoring: the progress of a snapshot that it is reading.
-        snapshots_sending: the progress of snapshots that it is sending to followers.
-        client_address: where it serves clients; the address that was asked if it did not answer.
-        pid: its process id.
-        level: the cluster's feature level, as far as the node has applied the log.
-        latest_level: the latest level that the node offers.
-        build: whether its core is `compiled` or `interpreted`.
-        tls_mode: `off`, `allow`, `prefer` or `require`.
-        certificates: the certificates that it uses for new connections.
-        archive: the archive's state as the node last saw it; also None without `--archive`.
-        is_embedded: whether it runs inside a program.
-        machine: the class of an embedded node, and its versions; also None without a class.
-        findings: the problems that it reports.
-        reachable: whether it has answered this machine. If not, another node may have asked it.
-    """
-
-    id: int | None = None
-    role: str | None = None
-    term: int | None = None
-    commit_index: int | None = None
-    last_applied: int | None = None
-    raft_state_bytes: int | None = None
-    snapshot_index: int | None = None
-    snapshot_bytes: int | None = None
-    snapshot_age_ms: int | None = None
-    snapshot_is_lost: bool | None = None
-    snapshot_has_failed: bool | None = None
-    snapshot_refusal: str | None = None
-    snapshot_taking: SnapshotProgress | None = None
-    snapshot_receiving: SnapshotProgress | None = None
-    snapshot_restoring: SnapshotProgress | None = None
-    snapshots_sending: tuple[SnapshotProgress, ...] | None = None
     client_address: str
-    pid: int | None = None
-    level: int | None = None
-    latest_level: int | None = None
-    build: str | None = None
-    tls_mode: str | None = None
-    certificates: tuple[CertificateStatus, ...] | None = None
-    archive: ArchiveStatus | None = None
-    is_embedded: bool | None = None
-    machine: MachineStatus | None = None
-    findings: tuple[FindingStatus, ...] | None = None
-    reachable: bool
+    """The address that was asked, if the node has not answered."""
+    id: int | None = None
+    """From the list of members, if the node has not answered."""
+    status: NodeStatus | None = None
+    is_reachable: bool = False
+    """Whether it has answered this machine. If not, another node may have asked it."""
 
 
-class NodeReports(NamedTuple):
-    """The nodes that were asked.
-
-    Attributes:
-        nodes: a report for each of them.
-        members: the members of their cluster; none if no member has answered.
-        statuses: the answers of the nodes that this machine reaches, by the address that was asked.
-        errors: why this machine cannot reach a node, by its address.
-    """
-
-    nodes: list[NodeReport]
+class _Answers(NamedTuple):
+    nodes: list[AskedNode]
     members: Sequence[MemberStatus]
+    """Empty if no member has answered."""
     statuses: dict[str, NodeStatus]
+    """Of the nodes that this machine reaches, by the address that was asked."""
     errors: dict[str, str]
-
-
-async def ask_nodes(
-    servers: Sequence[str], access: Access, timeout_s: float, *, adds_members: bool
-) -> NodeReports:
-    """Asks each node for its status. A node that does not answer is asked through the others.
-
-    Args:
-        servers: client addresses.
-        access: TLS and the login.
-        timeout_s: how long to wait for each answer.
-        adds_members: whether to ask the other members of their cluster too.
-    """
-    first = await ask_each(servers, timeout_s=timeout_s, access=access)
-    check_admitted(first)
-    answers = dict(zip(servers, first, strict=True))
-    statuses = [status for status in statuses_in(first) if status is not None]
-    members = best_informed(statuses).members if statuses else ()
-    if adds_members:
-        # A node that was given under another name, such as localhost, is not asked twice.
-        known = {*servers, *(status.client_address for status in statuses), ""}
-        others = [m.client_address for m in members if m.client_address not in known]
-        more = await ask_each(others, timeout_s=timeout_s, access=access)
-        answers |= zip(others, more, strict=True)
-    for answer in answers.values():
-        if isinstance(answer, AccessRefusedError | UncheckedLoginError):
-            click.echo(f"quorate: warning: {answer}", err=True)
-    found = {server: each for server, each in answers.items() if isinstance(each, NodeStatus)}
-    try:
-        common_cluster(found.values())
-    except CommandFailure as mixture:  # the table helps to find the node that does not belong
-        click.echo(f"quorate: warning: {mixture}", err=True)
-    errors = {s: str(each) for s, each in answers.items() if isinstance(each, NoAnswerError)}
-    unreachable = {m.id for s in found.values() for m in s.members if m.client_address in errors}
-    forwarded = await ask_through([*found], sorted(unreachable), timeout_s=timeout_s, access=access)
-    by_address = {status.client_address: status for status in forwarded} | found
-    nodes = [_report(s, by_address.get(s), reachable=s in found) for s in answers]
-    return NodeReports(nodes, members, found, errors)
-
-
-def _report(server: str, status: NodeStatus | None, *, reachable: bool) -> NodeReport:
-    if status is None:
-        return NodeReport(client_address=server, reachable=False)
-    status = msgspec.structs.replace(status, findings=findings_of(status))
-    fields = [name for name in NodeReport.__struct_fields__ if name != "reachable"]
-    return NodeReport(reachable=reachable, **{name: getattr(status, name) for name in fields})
+    """Why this machine cannot reach a node, by its address."""
 
 
 @click.command()
@@ -208,9 +106,10 @@ def status(
     if not as_json and not leader_pid:
         show_status(servers, access, timeout)
         return
-    seen = _ask(servers, access, timeout, adds_members=leader_pid or uses_default_servers())
+    adds_members = leader_pid or uses_default_servers()
+    seen = asyncio.run(_ask(servers, access, timeout, adds_members=adds_members))
     if as_json:
-        click.echo(msgspec.json.format(msgspec.json.encode(seen.nodes)))
+        click.echo(msgspec.json.format(msgspec.json.encode([*map(_as_json, seen.nodes)])))
     _check_answered(seen)
     if leader_pid:
         click.echo(pid_of_leader(seen.statuses))
@@ -222,44 +121,76 @@ def show_status(servers: Sequence[str], access: Access, timeout_s: float) -> Non
     Raises:
         CommandFailure: none of them answers.
     """
-    seen = _ask(servers, access, timeout_s, adds_members=True)
-    if not uses_default_servers() or any(r.reachable for r in seen.nodes):
+    seen = asyncio.run(_ask(servers, access, timeout_s, adds_members=True))
+    if not uses_default_servers() or seen.statuses:
         _print_text(seen)
     _check_answered(seen)
 
 
-def _ask(
+async def _ask(
     servers: Sequence[str], access: Access, timeout_s: float, *, adds_members: bool
-) -> NodeReports:
-    seen = asyncio.run(ask_nodes(servers, access, timeout_s, adds_members=adds_members))
-    if not uses_default_servers() or not seen.members:
-        return seen
-    used = {member.client_address for member in seen.members}  # it may have fewer than three
-    return seen._replace(nodes=[r for r in seen.nodes if r.id or r.client_address in used])
+) -> _Answers:
+    """Asks each node for its status; with `adds_members`, also the other members of their cluster.
+
+    A node that does not answer is asked through the others.
+    """
+    first = await ask_each(servers, timeout_s=timeout_s, access=access)
+    check_admitted(first)
+    answers = dict(zip(servers, first, strict=True))
+    statuses = [status for status in statuses_in(first) if status is not None]
+    members = best_informed(statuses).members if statuses else ()
+    if adds_members:
+        # A node that was given under another name, such as localhost, is not asked twice.
+        asked = {*servers, *(status.client_address for status in statuses), ""}
+        others = [m.client_address for m in members if m.client_address not in asked]
+        more = await ask_each(others, timeout_s=timeout_s, access=access)
+        answers |= zip(others, more, strict=True)
+    for answer in answers.values():
+        if isinstance(answer, AccessRefusedError | UncheckedLoginError):
+            click.echo(f"quorate: warning: {answer}", err=True)
+    found = {server: each for server, each in answers.items() if isinstance(each, NodeStatus)}
+    try:
+        common_cluster(found.values())
+    except CommandFailure as mixture:  # the table helps to find the node that does not belong
+        click.echo(f"quorate: warning: {mixture}", err=True)
+    errors = {s: str(each) for s, each in answers.items() if isinstance(each, NoAnswerError)}
+    unreachable = {m.id for s in found.values() for m in s.members if m.client_address in errors}
+    forwarded = await ask_through([*found], sorted(unreachable), timeout_s=timeout_s, access=access)
+    by_address = {status.client_address: status for status in forwarded} | found
+    ids = {member.client_address: member.id for member in members}
+    nodes = []
+    for server in answers:
+        if (known := by_address.get(server)) is not None:
+            nodes.append(AskedNode(known.client_address, known.id, known, server in found))
+        # The cluster may have fewer nodes than there are default addresses.
+        elif server in ids or not members or not uses_default_servers():
+            nodes.append(AskedNode(server, ids.get(server)))
+    return _Answers(nodes, members, found, errors)
 
 
-def _check_answered(seen: NodeReports) -> None:
-    if not any(report.reachable for report in seen.nodes):
+def _as_json(node: AskedNode) -> dict[str, object]:
+    fields: dict[str, object] = dict.fromkeys(_JSON_FIELDS.split())
+    if node.status is not None:
+        fields = {name: getattr(node.status, name) for name in fields}
+        fields["findings"] = findings_of(node.status)
+    return fields | {"client_address": node.client_address, "reachable": node.is_reachable}
+
+
+def _check_answered(seen: _Answers) -> None:
+    if not seen.statuses:
         raise CommandFailure("none of these nodes answers: run `quorate explain` to find out why")
 
 
-def _print_text(seen: NodeReports) -> None:
-    ids = {member.client_address: member.id for member in seen.members}
-    reports = [msgspec.structs.replace(r, id=r.id or ids.get(r.client_address)) for r in seen.nodes]
-    reports.sort(key=lambda report: (report.id is None, report.id))
-    print_tables(reports, sys.stdout, is_terminal=sys.stdout.isatty())
-    if classes := describe_class(reports):
-        click.echo(f"\n{classes}")
-    if builds := describe_builds(reports):
-        click.echo(f"\n{builds}")
-    if (advice := advice_on_level(reports)) is not None:
-        click.echo(f"\n{advice}")
-    found = summarize({r.id: r.findings for r in reports if r.id and r.findings is not None})
-    lines = [each.line for each in found]
-    if not any(report.is_embedded for report in reports):
+def _print_text(seen: _Answers) -> None:
+    nodes = sorted(seen.nodes, key=lambda node: (node.id is None, node.id))
+    statuses = [node.status for node in nodes if node.status is not None]
+    print_tables(nodes, sys.stdout, is_terminal=sys.stdout.isatty())
+    lines = [each.line for each in summarize({s.id: findings_of(s) for s in statuses})]
+    if not any(each.is_embedded for each in statuses):
         lines += advice_on_dead_nodes(seen.members, seen.errors)
-    if lines:
-        click.echo("".join(f"\n{line}" for line in lines))
+    notes = (_describe_class(statuses), describe_builds(statuses), advice_on_level(statuses))
+    for paragraph in filter(None, (*notes, "\n".join(lines))):
+        click.echo(f"\n{paragraph}")
 
 
 def pid_of_leader(statuses: Mapping[str, NodeStatus]) -> int:
@@ -298,29 +229,18 @@ _HEADINGS = (
 )
 
 
-def _cells(report: NodeReport) -> list[str]:
-    values = (
-        report.id,
-        _shown_role(report),
-        report.term,
-        report.commit_index,
-        report.last_applied,
-        report.raft_state_bytes,
-        report.client_address,
-        report.pid,
-    )
-    return ["-" if value is None else str(value) for value in values]
+def _cells(asked: AskedNode) -> list[str]:
+    node = asked.status
+    if node is None:
+        return [str(asked.id or "-"), "unreachable", "-", "-", "-", "-", asked.client_address, "-"]
+    role = node.role if asked.is_reachable else f"{node.role}, out of reach"
+    log = (node.term, node.commit_index, node.last_applied, node.raft_state_bytes)
+    return [str(value) for value in (node.id, role, *log, node.client_address, node.pid)]
 
 
-def _shown_role(report: NodeReport) -> str:
-    if report.role is None:
-        return "unreachable"
-    return report.role if report.reachable else f"{report.role}, out of reach"
-
-
-def describe_class(reports: Sequence[NodeReport]) -> str:
+def _describe_class(statuses: Sequence[NodeStatus]) -> str:
     """Returns a line on the class of embedded nodes and its versions; empty if there is none."""
-    machines = {report.id: report.machine for report in reports if report.machine is not None}
+    machines = {node.id: node.machine for node in statuses if node.machine is not None}
     if not machines:
         return ""
     newest = max(machines.values(), key=lambda machine: machine.version)
@@ -335,12 +255,11 @@ def describe_class(reports: Sequence[NodeReport]) -> str:
     return line
 
 
-def describe_builds(reports: Sequence[NodeReport]) -> str:
+def describe_builds(statuses: Sequence[NodeStatus]) -> str:
     """Returns a line on which nodes run the compiled core; empty if none has answered."""
     nodes: dict[str, list[str]] = {}
-    for report in reports:
-        if report.build is not None:
-            nodes.setdefault(report.build, []).append(str(report.id))
+    for node in statuses:
+        nodes.setdefault(node.build, []).append(str(node.id))
     parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
     advice = " `make compile` in a clone makes it faster." if "interpreted" in nodes else ""
     return f"The core is {', and '.join(parts)}.{advice}" if parts else ""
@@ -349,10 +268,10 @@ def describe_builds(reports: Sequence[NodeReport]) -> str:
 # ---------------------------------------------------------------------- the level
 
 
-def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
+def advice_on_level(statuses: Sequence[NodeStatus]) -> str | None:
     """Returns the next step of a partial upgrade. Once all nodes offer a level, a finding does."""
     # A node that has just started has not read the level yet.
-    known = {r.id: (r.level or 1, r.latest_level or 1) for r in reports if r.last_applied}
+    known = {s.id: (s.level, s.latest_level) for s in statuses if s.last_applied}
     level = max((level for level, _ in known.values()), default=1)
     latest = max((latest for _, latest in known.values()), default=1)
     behind = ", ".join(str(node) for node, (_, its_latest) in known.items() if its_latest < latest)
@@ -369,35 +288,35 @@ def advice_on_level(reports: Sequence[NodeReport]) -> str | None:
 _SNAPSHOT_HEADINGS = ("ID", "SNAPSHOT INDEX", "SIZE", "AGE", "UNDER WAY")
 
 
-def _snapshot_rows(report: NodeReport) -> list[list[str]]:
+def _snapshot_rows(node: NodeStatus) -> list[list[str]]:
     """Makes a row for a node's newest snapshot, and one more for each further activity."""
-    cells = [str(report.id), "-", "-", "-"]
-    if report.snapshot_index:
-        cells[1] = str(report.snapshot_index)
-    if report.snapshot_bytes:
-        cells[2] = format_bytes(report.snapshot_bytes)
-    if report.snapshot_age_ms is not None:
-        cells[3] = format_duration(report.snapshot_age_ms)
-    first, *further = _snapshot_activities(report) or ["-"]
+    cells = [str(node.id), "-", "-", "-"]
+    if node.snapshot_index:
+        cells[1] = str(node.snapshot_index)
+    if node.snapshot_bytes:
+        cells[2] = format_bytes(node.snapshot_bytes)
+    if node.snapshot_age_ms is not None:
+        cells[3] = format_duration(node.snapshot_age_ms)
+    first, *further = _snapshot_activities(node) or ["-"]
     return [[*cells, first], *(["", "", "", "", line] for line in further)]
 
 
-def _snapshot_activities(report: NodeReport) -> list[str]:
+def _snapshot_activities(node: NodeStatus) -> list[str]:
     lines = []
-    if report.snapshot_is_lost:
+    if node.snapshot_is_lost:
         lines.append("lost: waiting for one from the leader")
-    if report.snapshot_has_failed:
-        lines.append(f"{report.snapshot_refusal or 'no room on the disk'}: will try again")
+    if node.snapshot_has_failed:
+        lines.append(f"{node.snapshot_refusal or 'no room on the disk'}: will try again")
     for verb, progress in (
-        ("taking", report.snapshot_taking),
-        ("receiving", report.snapshot_receiving),
-        ("restoring", report.snapshot_restoring),
+        ("taking", node.snapshot_taking),
+        ("receiving", node.snapshot_receiving),
+        ("restoring", node.snapshot_restoring),
     ):
         if progress is not None:
             lines.append(f"{verb} {progress.index}: {format_progress(progress)}")
     lines += [
         f"sending {progress.index} to node {progress.to}: {format_progress(progress)}"
-        for progress in report.snapshots_sending or ()
+        for progress in node.snapshots_sending
     ]
     return lines
 
@@ -413,13 +332,13 @@ def format_progress(progress: SnapshotProgress) -> str:
 _ARCHIVE_HEADINGS = ("ID", "ARCHIVING", "RESTORABLE INDEX", "LAG", "ARCHIVE")
 
 
-def _archive_row(report: NodeReport) -> list[str]:
-    archive = report.archive
+def _archive_row(node: NodeStatus) -> list[str]:
+    archive = node.archive
     if archive is None:
-        return [str(report.id), "no", "-", "-", "-"]
+        return [str(node.id), "no", "-", "-", "-"]
     duty = "failing" if archive.trouble else "writing" if archive.is_writer else "standby"
     index = str(archive.restorable_index or "-")
-    return [str(report.id), duty, index, format_duration(archive.lag_ms), archive.location]
+    return [str(node.id), duty, index, format_duration(archive.lag_ms), archive.location]
 
 
 # ---------------------------------------------------------------------- certificates
@@ -427,41 +346,45 @@ def _archive_row(report: NodeReport) -> list[str]:
 _CERTIFICATE_HEADINGS = ("ID", "TLS", "KIND", "EXPIRES", "SUBJECT")
 
 
-def _certificate_rows(report: NodeReport) -> list[list[str]]:
-    rows = [[each.kind, _format_expiry(each), each.subject] for each in report.certificates or ()]
-    return [[str(report.id), str(report.tls_mode), *row] for row in rows or [["-", "-", "-"]]]
+def _certificate_rows(node: NodeStatus) -> list[list[str]]:
+    rows = [[each.kind, _format_expiry(each), each.subject] for each in node.certificates]
+    return [[str(node.id), node.tls_mode, *row] for row in rows or [["-", "-", "-"]]]
+
+
+def _format_expiry(certificate: CertificateStatus) -> str:
+    """Formats the end of the validity, such as `2030-01-31 (in 12 d)`."""
+    end = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=certificate.expires_ms)
+    now = datetime.now(UTC)
+    return f"{end:%Y-%m-%d} ({'expired' if end <= now else f'in {(end - now).days} d'})"
 
 
 # ---------------------------------------------------------------------- all tables
 
 
 def print_tables(
-    reports: Sequence[NodeReport], file: IO[str], *, is_terminal: bool, width: int | None = None
+    asked: Sequence[AskedNode], file: IO[str], *, is_terminal: bool, width: int | None = None
 ) -> None:
     """Prints tables of the nodes, and of the snapshots, archives and certificates that they have.
 
     Args:
-        reports: one report for each node.
-        file: where to print them.
         is_terminal: whether to lay them out for a terminal, or plainly for other programs.
-        width: the width of the terminal in columns; None to ask the terminal.
+        width: in columns; None to ask the terminal.
     """
-    nodes = [_cells(report) for report in reports]
-    styles = {"leader": "bold green", None: "red"}
+    nodes = [_cells(each) for each in asked]
     node_styles = {
-        position: styles[report.role]
-        for position, report in enumerate(reports)
-        if report.role in styles
+        position: "red" if each.status is None else "bold green"
+        for position, each in enumerate(asked)
+        if each.status is None or each.status.role == "leader"
     }
-    answered = [report for report in reports if report.role is not None]
-    snapshots = [row for report in answered for row in _snapshot_rows(report)]
+    answered = [each.status for each in asked if each.status is not None]
+    snapshots = [row for node in answered for row in _snapshot_rows(node)]
     tables: list[tuple[Row, list[list[str]], dict[int, str]]] = [(_HEADINGS, nodes, node_styles)]
-    if any(report.snapshot_index or _snapshot_activities(report) for report in answered):
+    if any(node.snapshot_index or _snapshot_activities(node) for node in answered):
         tables.append((_SNAPSHOT_HEADINGS, snapshots, {}))
-    if any(report.archive for report in answered):
-        tables.append((_ARCHIVE_HEADINGS, [_archive_row(report) for report in answered], {}))
-    if any(report.certificates for report in answered):
-        certificates = [row for report in answered for row in _certificate_rows(report)]
+    if any(node.archive for node in answered):
+        tables.append((_ARCHIVE_HEADINGS, [_archive_row(node) for node in answered], {}))
+    if any(node.certificates for node in answered):
+        certificates = [row for node in answered for row in _certificate_rows(node)]
         tables.append((_CERTIFICATE_HEADINGS, certificates, {}))
     for position, (headings, rows, row_styles) in enumerate(tables):
         if position:
@@ -470,10 +393,3 @@ def print_tables(
             print_rich_table(headings, rows, row_styles, file, width)
         else:
             print_plain_table(headings, rows, file)
-
-
-def _format_expiry(certificate: CertificateStatus) -> str:
-    """Formats the end of the validity, such as `2030-01-31 (in 12 d)`."""
-    end = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=certificate.expires_ms)
-    now = datetime.now(UTC)
-    return f"{end:%Y-%m-%d} ({'expired' if end <= now else f'in {(end - now).days} d'})"

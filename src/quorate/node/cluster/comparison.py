@@ -25,9 +25,9 @@ from quorate.codec.errors import DECODER_ERRORS
 from quorate.kv.errors import RefusedError
 from quorate.kv.query import Query
 from quorate.node.cluster.admin_requests import not_leader_error
-from quorate.protocol.comparison_status import ComparisonStatus, DifferenceStatus
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
+from quorate.protocol.status import ComparisonStatus, DifferenceStatus
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.messages import Number, ReplicaReport
 from quorate.raft.ready import Envelope

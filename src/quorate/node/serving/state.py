@@ -1,7 +1,7 @@
 """Why a node does not serve its data, and the order that ends a quarantine."""
 
 from quorate.kv.errors import RefusedError, printable
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 
 UNCONFIRMED = "unconfirmed"
 BEHIND = "behind"

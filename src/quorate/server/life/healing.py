@@ -13,7 +13,7 @@ from itertools import count
 from pathlib import Path
 
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
-from quorate.protocol.comparison_status import Quarantine
+from quorate.protocol.status import Quarantine
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.config import ServerConfig, ServerEnvironment
 from quorate.storage.disk import Disk
