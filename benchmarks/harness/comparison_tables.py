@@ -3,14 +3,11 @@
 from collections.abc import Callable, Iterable, Sequence
 from statistics import median
 
-from benchmarks.harness.ratios import format_ratio
 from benchmarks.harness.systems.load import Sample, percentiles_ms
 from benchmarks.harness.systems.other_systems import ReplicatedRedis
 from benchmarks.harness.systems.program_loads import TITLES
 from benchmarks.harness.systems.quorate import Quorate
-
-Results = dict[str, dict[str, list[Sample]]]
-"""The samples by load and by system, one for each round. A system may lack a load."""
+from benchmarks.harness.turns import Results, format_ratio
 
 
 def program_table(results: Results) -> str:

@@ -1,7 +1,8 @@
-"""Lets systems take short turns under one load, so that only figures of one round are compared."""
+"""Lets systems take short turns under one load, and compares only figures of the same round."""
 
 import contextlib
 import itertools
+import math
 import random
 import statistics
 import sys
@@ -9,8 +10,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from benchmarks.harness.comparison_tables import Results
-from benchmarks.harness.ratios import mean_ratio
 from benchmarks.harness.systems.load import Load, Sample, fill, run_load
 from benchmarks.harness.systems.other_systems import (
     Etcd,
@@ -22,6 +21,8 @@ from benchmarks.harness.systems.other_systems import (
 from benchmarks.harness.systems.quorate import Quorate
 from benchmarks.harness.systems.system import NotInstalledError, System
 
+Results = dict[str, dict[str, list[Sample]]]
+"""The samples by load and by system, one for each round. A system may lack a load."""
 SYSTEMS: tuple[type[System], ...] = (Quorate, ReplicatedRedis, Etcd, ZooKeeper, PySyncObj, Redis)
 LOADS = {
     "SET, 1 connection": Load("SET", 1),
@@ -157,3 +158,23 @@ def compare(systems: list[System], load: Load, *, rounds: int, seconds: float) -
     rates = [[sample.rate for sample in samples] for samples in pair]
     ratio, _, _ = mean_ratio([ours / theirs for ours, theirs in zip(*rates, strict=True)])
     return " | ".join([*(f"{statistics.median(each):,.0f}" for each in rates), f"{ratio:.2f}"])
+
+
+T_QUANTILES = (12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23)
+"""The 97.5 % quantiles of Student's t distribution with 1, 2, ... degrees of freedom."""
+
+
+def mean_ratio(ratios: Sequence[float]) -> tuple[float, float, float]:
+    """Returns the geometric mean of at least two ratios, and its 95 % confidence interval."""
+    logarithms = [math.log(ratio) for ratio in ratios]
+    mean = statistics.fmean(logarithms)
+    # With more rounds than the table has, the interval is slightly too wide.
+    quantile = T_QUANTILES[min(len(ratios) - 1, len(T_QUANTILES)) - 1]
+    margin = quantile * statistics.stdev(logarithms) / math.sqrt(len(ratios))
+    return math.exp(mean), math.exp(mean - margin), math.exp(mean + margin)
+
+
+def format_ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
+    """Returns the mean ratio of the figures of each round, with its interval."""
+    mean, low, high = mean_ratio([our / their for our, their in zip(ours, theirs, strict=True)])
+    return f"{mean:.2f} ({low:.2f} - {high:.2f})"

@@ -18,8 +18,7 @@ from typing import NamedTuple
 
 from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import Ledger, now_s
-from benchmarks.harness.jobs.programs import Program, Supervisor
-from benchmarks.harness.jobs.runs import exit_if_impossible
+from benchmarks.harness.jobs.programs import Program, Supervisor, exit_if_impossible
 from benchmarks.harness.jobs.servers import QuorateServers, wait_for
 from benchmarks.harness.turns import OUTPUT
 from tests.support.networks import Network

@@ -24,8 +24,13 @@ from benchmarks.harness.cluster_watch import (
     wait_without_snapshots,
 )
 from benchmarks.harness.collection_data import KINDS, adding, filling
-from benchmarks.harness.latency_tables import show_comparison, show_stall_header, show_stalls
-from benchmarks.harness.write_load import WriteLoad, run
+from benchmarks.harness.write_load import (
+    WriteLoad,
+    run,
+    show_comparison,
+    show_stall_header,
+    show_stalls,
+)
 
 from quorate.client.connection.ask import ask
 from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster

@@ -28,14 +28,15 @@ from benchmarks.harness.cluster_watch import (
     wait_until_caught_up,
     wait_without_snapshots,
 )
-from benchmarks.harness.latency_tables import (
+from benchmarks.harness.write_load import (
+    WriteLoad,
+    run,
     show_comparison,
     show_latencies,
     show_latency_header,
     show_stall_header,
     show_stalls,
 )
-from benchmarks.harness.write_load import WriteLoad, run
 
 from quorate.raft.configuration import NodeId
 from quorate.tools.local_cluster.cluster import LocalCluster

@@ -15,10 +15,9 @@ import subprocess
 import time
 from pathlib import Path
 
-from benchmarks.harness.ratios import mean_ratio
 from benchmarks.harness.systems.load import percentiles_ms
 from benchmarks.harness.systems.quorate import Quorate
-from benchmarks.harness.turns import OUTPUT, measure, warm_up
+from benchmarks.harness.turns import OUTPUT, mean_ratio, measure, warm_up
 
 from quorate.tools.local_cluster.cluster import QUORATE
 

@@ -34,7 +34,6 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.harness.comparison_tables import load_tables, outage_table, program_table
-from benchmarks.harness.ratios import mean_ratio
 from benchmarks.harness.systems.load import Load, LoadError, Sample, run_load
 from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, ZooKeeper
 from benchmarks.harness.systems.outage import measure_outage_s
@@ -47,6 +46,7 @@ from benchmarks.harness.turns import (
     SYSTEMS,
     directory_of,
     installed,
+    mean_ratio,
     measure,
     measure_pair,
     report,

@@ -25,7 +25,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.harness.ratios import format_ratio
+from benchmarks.harness.turns import format_ratio
 
 from quorate.runtime.net.local_ports import free_ports
 

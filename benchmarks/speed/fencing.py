@@ -16,7 +16,7 @@ lock sends none; that would make a lost lock or token rarer. Redlock is not meas
 without a token lets a paused holder write, so `redis-incr` is the row to compare with Quorate's.
 
 A write is stale if the resource has already accepted one of a later holder;
-`harness/fencing/verdict.py` defines all figures without trusting the tokens. The exit status is 1
+`harness/fencing/resource.py` defines all figures without trusting the tokens. The exit status is 1
 if Quorate breaks a promise, or if the run was too short to produce a stale write. The logs and all
 writes stay in the directory, `build/run/fencing`.
 """
@@ -32,9 +32,8 @@ from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.harness.fencing.resource import running_resource
+from benchmarks.harness.fencing.resource import Verdict, judge, running_resource
 from benchmarks.harness.fencing.trial import Trial
-from benchmarks.harness.fencing.verdict import Verdict, judge
 from benchmarks.harness.jobs.ledger import now_s
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
 from benchmarks.harness.systems.other_systems import redis_program

@@ -19,11 +19,10 @@ import argparse
 import statistics
 from collections.abc import Sequence
 
-from benchmarks.harness.ratios import format_ratio
 from benchmarks.harness.systems.coordination_loads import lock_load, quorate_and_etcd
 from benchmarks.harness.systems.load import Sample, run_load
 from benchmarks.harness.systems.system import System
-from benchmarks.harness.turns import alternate
+from benchmarks.harness.turns import alternate, format_ratio
 
 CHECKED_HOLD_S = 0.01
 HEADER = """\

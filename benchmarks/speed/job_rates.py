@@ -19,11 +19,14 @@ from pathlib import Path
 
 from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import Ledger
-from benchmarks.harness.jobs.programs import Program, Supervisor
-from benchmarks.harness.jobs.runs import exit_if_impossible, run_without_faults
+from benchmarks.harness.jobs.programs import (
+    Program,
+    Supervisor,
+    exit_if_impossible,
+    run_without_faults,
+)
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
-from benchmarks.harness.ratios import format_ratio
-from benchmarks.harness.turns import OUTPUT, report
+from benchmarks.harness.turns import OUTPUT, format_ratio, report
 from tests.support.networks import Network
 
 PROGRAMS = {

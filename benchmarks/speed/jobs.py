@@ -10,6 +10,11 @@ A row first measures the rate without faults, with a tenth as many jobs. Then a 
 jobs over the schedule of faults, which is the same for both systems. The row ends when no job has
 run for `--late-s`. A job that the program still keeps then is late, not lost; RQ needs
 `--late-s 90` to run those. The logs of all processes stay in the directory.
+
+A lost job of Celery is *gone from the data* if the system has forgotten its push, *dropped by its
+worker* if a worker had received it, and a *pop in flight* if a `BRPOP` ended without a reply. A job
+that ran twice was *sent again* by its producer, *redelivered* by the program, or else had its *pop
+rolled back* by the system.
 """
 
 import argparse
@@ -21,8 +26,9 @@ from pathlib import Path
 
 from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import Ledger, now_s
-from benchmarks.harness.jobs.programs import Program, Supervisor
-from benchmarks.harness.jobs.runs import (
+from benchmarks.harness.jobs.programs import (
+    Program,
+    Supervisor,
     exit_if_impossible,
     finish,
     run_without_faults,

@@ -23,10 +23,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import uvloop
-from benchmarks.harness.ratios import mean_ratio
 from benchmarks.harness.systems.load import Load, Sample, percentiles_ms, run_load
 from benchmarks.harness.systems.quorate import SecureQuorate
-from benchmarks.harness.turns import wait_until_idle
+from benchmarks.harness.turns import mean_ratio, wait_until_idle
 
 from quorate.client.connection.ask import ask
 from quorate.protocol.addresses import parse_address

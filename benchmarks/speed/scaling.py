@@ -1,16 +1,14 @@
 """Measures how writes depend on the number of connections, values, keys, sessions and nodes.
 
-    python -m benchmarks.scaling [--seconds 3] [--only NAME ...] [--chart FILE.svg]
+    python -m benchmarks.scaling [--seconds 3] [--only NAME ...]
 
 Each table measures one cluster (that of the nodes, one cluster per row) under a load for each row:
 writes per second, latency, and the processor time of all nodes per write. No sample begins while a
-node takes a snapshot; `benchmarks.snapshot` measures those. `--chart` draws latency over throughput
-for the number of connections. The table of values is followed by what the disk itself can write.
+node takes a snapshot; `benchmarks.snapshot` measures those.
 """
 
 import argparse
 import asyncio
-import itertools
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -18,8 +16,6 @@ from typing import Any
 
 import redis
 from benchmarks.harness.cluster_watch import MIB, resident_mib
-from benchmarks.harness.disk_speed import values_per_second
-from benchmarks.harness.line_chart import Line, Panel, chart
 from benchmarks.harness.systems.load import Load, Sample, fill, run_load
 from benchmarks.harness.systems.quorate import Quorate
 
@@ -27,9 +23,6 @@ from quorate.protocol.status import NodeStatus
 
 CONNECTIONS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000)
 VALUE_BYTES = (16, 64, 256, 1024, 4096, 16384, 65536, 262144, 1048576)
-DISK_VALUE_BYTES = (4096, 65536, 1048576)
-DISK_VALUES_PER_SYNC = (1, 50)
-"""With 50 connections, one sync covers at most 50 values."""
 KEYS = (10_000, 100_000, 1_000_000, 3_000_000)
 LOG_MIB = (16, 64, 256, 1024)
 SESSIONS = (1, 100, 1_000, 10_000)
@@ -171,43 +164,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seconds", type=float, default=3.0, help="duration of each sample")
     parser.add_argument("--only", nargs="*", choices=MEASUREMENTS, default=list(MEASUREMENTS))
-    parser.add_argument("--chart", type=Path, help="draw latency over throughput to this SVG file")
     arguments = parser.parse_args()
     for name in arguments.only:
         print(f"\n{MEASUREMENTS[name].__doc__}\n{COLUMNS}")
-        samples: dict[int, Sample] = {}
-        for size, taken, text in MEASUREMENTS[name](arguments.seconds):
-            samples[size] = taken
+        for _, _, text in MEASUREMENTS[name](arguments.seconds):
             print(text, flush=True)
-        if name == "connections" and arguments.chart is not None:
-            arguments.chart.write_text(latency_chart(list(samples.values())))
-        if name == "values":
-            print_disk_table(samples, arguments.seconds / 2)
-
-
-def print_disk_table(samples: dict[int, Sample], seconds: float) -> None:
-    """Three nodes write each value three times, so three processes are their upper bound."""
-    print("\nThe disk alone: values per second of each process; Quorate's share of that of three.")
-    print(f"{'bytes':>16} {'per sync':>9} {'1 process':>12} {'3 processes':>12} {'Quorate':>8}")
-    for size, batch in itertools.product(DISK_VALUE_BYTES, DISK_VALUES_PER_SYNC):
-        one, three = [
-            values_per_second(
-                DIRECTORY, value_bytes=size, values_per_sync=batch, processes=count, seconds=seconds
-            )
-            for count in (1, 3)
-        ]
-        share = samples[size].rate / three
-        print(f"{size:16,} {batch:9} {one:12,.0f} {three:12,.0f} {share:8.0%}", flush=True)
-
-
-def latency_chart(samples: list[Sample]) -> str:
-    lines = [
-        Line(title, [(taken.rate, taken.percentiles_ms[at]) for taken in samples])
-        for at, title in enumerate(("p50", "p99"))
-    ]
-    counts = f"{min(CONNECTIONS):,} to {max(CONNECTIONS):,}"
-    title = f"Latency (ms) over writes per second, with {counts} connections"
-    return chart(title, [Panel(title, "writes per second", lines)])
 
 
 if __name__ == "__main__":

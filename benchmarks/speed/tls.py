@@ -12,11 +12,10 @@ import statistics
 import sys
 from collections.abc import Sequence
 
-from benchmarks.harness.ratios import mean_ratio
 from benchmarks.harness.systems.load import Sample, percentiles_ms
 from benchmarks.harness.systems.other_systems import Redis, SecureRedis
 from benchmarks.harness.systems.quorate import Quorate, SecureQuorate
-from benchmarks.harness.turns import installed, measure, started, warm_up
+from benchmarks.harness.turns import installed, mean_ratio, measure, started, warm_up
 
 SECURE = {Quorate: SecureQuorate, Redis: SecureRedis}
 LOADS = (

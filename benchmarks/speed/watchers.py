@@ -21,11 +21,10 @@ import argparse
 import statistics
 from collections.abc import Sequence
 
-from benchmarks.harness.ratios import format_ratio
 from benchmarks.harness.systems.coordination_loads import quorate_and_etcd, watch_load
 from benchmarks.harness.systems.load import Sample, percentiles_ms, run_load
 from benchmarks.harness.systems.system import System
-from benchmarks.harness.turns import alternate
+from benchmarks.harness.turns import alternate, format_ratio
 
 PAUSES_S = {"after a pause of 100 ms": 0.1, "without a pause": 0.0}
 HEADER = """\

@@ -1,4 +1,4 @@
-from benchmarks.harness.fencing.verdict import Write, judge
+from benchmarks.harness.fencing.resource import Write, judge
 
 
 def write(*, granted, token, arrived, checked=None, is_accepted=True):

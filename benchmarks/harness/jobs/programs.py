@@ -1,14 +1,16 @@
-"""The programs that are measured, and a supervisor for their processes."""
+"""The programs that are measured: supervises their processes, sends jobs, and waits for them."""
 
 import os
 import subprocess
+import sys
 import threading
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
 from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger
-from benchmarks.harness.jobs.servers import Servers
+from benchmarks.harness.jobs.servers import Servers, wait_for
+from tests.support.networks import why_impossible
 
 _ROOT = Path(__file__).parents[3]
 INSTALLED = _ROOT / "build/jobs"
@@ -126,3 +128,34 @@ class Supervisor:
             return self._host.start(
                 *command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
+
+
+PRODUCER_TIMEOUT_S = 600.0
+
+
+def exit_if_impossible() -> None:
+    if not INSTALLED.exists():
+        sys.exit("the programs are not installed: run `make bench-jobs`")
+    if reason := why_impossible():
+        sys.exit(reason)
+
+
+def finish(process: subprocess.Popen[bytes]) -> None:
+    if process.wait(PRODUCER_TIMEOUT_S) != 0:
+        raise subprocess.CalledProcessError(process.returncode, process.args)
+
+
+def wait_for_event(ledger: Ledger, event: str, jobs: range, count: int) -> None:
+    """Waits until `count` of the jobs have had the event. Times out only if nothing progresses."""
+
+    def count_now() -> int:
+        ledger.read()
+        return ledger.count(event, jobs)
+
+    while (before := count_now()) < count:
+        wait_for(lambda before=before: count_now() > before, f"the next line `{event}`")
+
+
+def run_without_faults(supervisor: Supervisor, ledger: Ledger, jobs: range, seconds: float) -> None:
+    finish(supervisor.produce(jobs, seconds))
+    wait_for_event(ledger, "ran", jobs, len(jobs))
