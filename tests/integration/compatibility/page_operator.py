@@ -55,7 +55,7 @@ class Operator:
         """Step 1."""
         make_folder, pip, *others = self._install
         folder = make_folder.removeprefix("python3 -m venv ")
-        assert pip == f"{folder}/bin/pip install ."
+        assert pip == f"QUORATE_COMPILE=1 {folder}/bin/pip install ."
         for machine in self._machines.values():
             _install(machine, folder, NEXT_RELEASE)
             self._run(machine, others)
