@@ -120,6 +120,7 @@ nav:
       - Status: reference/status.md
       - Metrics: reference/metrics.md
       - Findings: reference/findings.md
+      - Restore sources: reference/restore-sources.md
       - Import sources: reference/import-sources.md
       - Export formats: reference/export-formats.md
       - Sizing formulas: reference/sizing-formulas.md

@@ -66,33 +66,33 @@ def row(name: object, taken: Sample, system: Quorate) -> str:
     return f"{name:>16,} {cells}"
 
 
-def connections(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def connections(seconds: float) -> Iterator[str]:
     """Number of connections to the leader."""
     with Quorate(DIRECTORY) as system:
         for count in CONNECTIONS:
             taken = sample(system, Load("SET", count), seconds)
-            yield count, taken, row(count, taken, system)
+            yield row(count, taken, system)
 
 
-def values(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def values(seconds: float) -> Iterator[str]:
     """Bytes of each value, 50 connections."""
     with Quorate(DIRECTORY) as system:
         for size in VALUE_BYTES:
             load = Load("SET", 50, keys=min(10_000, MAX_LOG_BYTES // size), value_bytes=size)
             taken = sample(system, load, seconds)
-            yield size, taken, row(size, taken, system)
+            yield row(size, taken, system)
 
 
-def keys(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def keys(seconds: float) -> Iterator[str]:
     """Number of existing keys, 50 connections."""
     with Quorate(DIRECTORY) as system:
         for count in KEYS:
             fill(system, keys=count)
             taken = sample(system, Load("SET", 50, keys=count), seconds)
-            yield count, taken, row(count, taken, system)
+            yield row(count, taken, system)
 
 
-def log(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def log(seconds: float) -> Iterator[str]:
     """MiB of log without snapshots, 50 connections."""
     with Quorate(DIRECTORY, serve_options=("--max-raft-state", "never")) as system:
         for mib in LOG_MIB:
@@ -100,14 +100,14 @@ def log(seconds: float) -> Iterator[tuple[int, Sample, str]]:
                 operations = 1 + missing // LOG_BYTES_PER_WRITE
                 run_load(system, Load("SET", 50, pipeline=64), operations=operations)
             taken = sample(system, Load("SET", 50), seconds)
-            yield mib, taken, row(mib, taken, system)
+            yield row(mib, taken, system)
 
 
 def log_bytes(system: Quorate) -> int:
     return max(status.raft_state_bytes for status in all_statuses(system))
 
 
-def sessions(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def sessions(seconds: float) -> Iterator[str]:
     """Number of sessions with stored replies, 50 connections."""
     with Quorate(DIRECTORY) as system:
         opened = 0
@@ -115,7 +115,7 @@ def sessions(seconds: float) -> Iterator[tuple[int, Sample, str]]:
             open_sessions(system, count - opened)
             opened = count
             taken = sample(system, Load("SET", 50), seconds)
-            yield count, taken, row(count, taken, system)
+            yield row(count, taken, system)
 
 
 def open_sessions(system: Quorate, count: int) -> None:
@@ -142,12 +142,12 @@ def pipeline(client: redis.Redis, commands: Sequence[tuple[Any, ...]]) -> list[A
     return replies
 
 
-def nodes(seconds: float) -> Iterator[tuple[int, Sample, str]]:
+def nodes(seconds: float) -> Iterator[str]:
     """Number of nodes, 50 connections."""
     for count in NODES:
         with Quorate(DIRECTORY, count) as system:
             taken = sample(system, Load("SET", 50), seconds)
-            yield count, taken, row(count, taken, system)
+            yield row(count, taken, system)
 
 
 MEASUREMENTS = {
@@ -167,7 +167,7 @@ def main() -> None:
     arguments = parser.parse_args()
     for name in arguments.only:
         print(f"\n{MEASUREMENTS[name].__doc__}\n{COLUMNS}")
-        for _, _, text in MEASUREMENTS[name](arguments.seconds):
+        for text in MEASUREMENTS[name](arguments.seconds):
             print(text, flush=True)
 
 

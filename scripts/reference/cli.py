@@ -1,8 +1,11 @@
-"""The reference of the command line, from click's definitions."""
+"""The reference of the command line, from click's definitions.
+
+It says each thing once. A command with a guide has only the first sentence of its help, and an
+option that all subcommands of a group share stands with the group.
+"""
 
 import inspect
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -22,6 +25,10 @@ GUIDES = {
     "explain": "operate/members.md#what-is-wrong",
     "acknowledge": "operate/archive.md#when-objects-disappear",
     "member": "operate/members.md",
+    "member add": "operate/members.md#a-node-joins",
+    "member remove": "operate/members.md#a-node-leaves",
+    "member rejoin": "operate/members.md#a-node-has-lost-its-data",
+    "member set-address": "operate/members.md#a-node-moves",
     "member heal": "operate/replicas.md#healing",
     "member raise-level": "operate/upgrade.md",
     "upgrade": "operate/upgrade.md#the-check",
@@ -39,7 +46,9 @@ GUIDES = {
     "lock": "develop/shell-scripts.md#running-a-command-under-a-lock",
     "watch": "develop/shell-scripts.md#watching-changes",
 }
-CONNECTION_OPTIONS = click.command("any")(cluster_options(lambda: None)).params
+OWN_TESTS = ("torture", "swarm", "lab")
+"""Their options are for contributors, and stand only in `--help`."""
+CONNECTING = click.command("any")(cluster_options(lambda: None))
 _NAME = re.compile(
     r"`[^`]*`|(?<![\w-])--[a-z](?:[a-z-]*[a-z])?|QUORATE_\w*|(?:rediss?|s3)://[\w:/]*"
 )
@@ -51,15 +60,12 @@ def markdown(help_text: str) -> str:
     return _NAME.sub(lambda name: f"`{name[0].strip('`')}`", help_text)
 
 
-def subcommands(group: click.Command, prefix: str = "") -> Iterator[tuple[str, click.Command]]:
-    """Yields all commands below a group with their names, such as `member add`."""
-    if isinstance(group, click.Group):
-        context = click.Context(group)
-        for name in group.list_commands(context):
-            command = group.get_command(context, name)
-            assert command is not None
-            yield prefix + name, command
-            yield from subcommands(command, f"{prefix}{name} ")
+def subcommands(group: click.Command) -> dict[str, click.Command]:
+    if not isinstance(group, click.Group):
+        return {}
+    context = click.Context(group)
+    names = group.list_commands(context)
+    return {name: command for name in names if (command := group.get_command(context, name))}
 
 
 def default_of(option: click.Option) -> str:
@@ -86,50 +92,50 @@ def range_of(option: click.Option) -> str:
     return f" From {lowest:,} to {highest:,}."
 
 
-def option_table(options: list[click.Parameter], context: click.Context) -> str:
-    rows = []
-    for option in options:
-        assert isinstance(option, click.Option)
-        record = option.get_help_record(context)
-        assert record is not None
-        usage = record[0].replace("WHOLE NUMBER", "N")
-        names = "<br>".join(f"`{name}`" for name in (usage, *variables_of(option)))
-        meaning = markdown(_DEFAULT_IN_HELP.sub("", option.help or "")) + range_of(option)
-        cells = (names, default_of(option), meaning)
-        rows.append("| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n")
-    return "| option | default | meaning |\n|---|---|---|\n" + "".join(rows) if rows else ""
+def option_lines(command: click.Command) -> list[str]:
+    """Returns an item of a list for each option that `--help` shows."""
+    lines = []
+    for option in command.params:
+        if isinstance(option, click.Option) and not option.hidden:
+            record = option.get_help_record(click.Context(command))
+            assert record is not None
+            usage = record[0].replace("WHOLE NUMBER", "N")
+            notes = [default_of(option), *(f"`{name}`" for name in variables_of(option))]
+            brackets = f" ({', '.join(filter(None, notes))})" if any(notes) else ""
+            meaning = markdown(_DEFAULT_IN_HELP.sub("", option.help or "")) + range_of(option)
+            lines.append(f"- `{usage}`{brackets}: {meaning}")
+    return lines
 
 
-def section(name: str, command: click.Command) -> str:
-    context = click.Context(command)
-    options = [each for each in command.params if isinstance(each, click.Option)]
-    shared = {each.name for each in CONNECTION_OPTIONS}
-    notes = []
-    if shared <= {each.name for each in options}:
-        options = [each for each in options if each.name not in shared]
-        notes.append("Takes the [connection options](#connecting).")
+def section(name: str, command: click.Command, listed: list[str]) -> str:
+    """Describes a command and its subcommands, without the options that are `listed` above."""
+    children = subcommands(command)
+    first, *others = map(option_lines, children.values() or [command])
+    options = [
+        line for line in first if line not in listed and all(line in each for each in others)
+    ]
+    usage = " ".join(command.collect_usage_pieces(click.Context(command)))
+    if not children and set(option_lines(CONNECTING)) <= set(first):
+        usage = f"[CONNECTION] {usage}"
+    text = markdown(inspect.cleandoc(command.help or ""))
     if name in GUIDES:
-        notes.append(f"See [the guide](../{GUIDES[name]}).")
+        text = text.partition("\n\n")[0] + f" See [the guide](../{GUIDES[name]})."
     parts = (
-        f"{'###' if ' ' in name else '##'} {name}",
-        f"```text\nquorate {name} {' '.join(command.collect_usage_pieces(context))}\n```",
-        markdown(inspect.cleandoc(command.help or "")),
-        " ".join(notes),
-        option_table(list(options), context).rstrip(),
+        f"{'####' if ' ' in name else '###'} {name}",
+        f"`quorate {name} {usage}`",
+        text,
+        "All subcommands take:" if children and options else "",
+        "`--help` lists its options." if name in OWN_TESTS else "\n".join(options),
     )
-    return "".join(f"\n{part}\n" for part in parts if part)
+    return "".join(f"\n{part}\n" for part in parts if part) + "".join(
+        section(f"{name} {word}", child, listed + options) for word, child in children.items()
+    )
 
 
 def pages() -> dict[Path, str]:
-    commands = dict(subcommands(cli))
-    contents = "".join(
-        f"\n| {heading} | |\n|---|---|\n"
-        + "".join(f"| [`{n}`](#{n}) | {markdown(each.summary)} |\n" for n, each in group.items())
-        for heading, group in GROUPS.items()
-    )
-    text = (
-        f"\n{option_table(CONNECTION_OPTIONS, click.Context(cli))}"
-        f"\n## All commands\n{contents}"
-        + "".join(section(name, command) for name, command in commands.items())
-    )
+    commands, connecting = subcommands(cli), option_lines(CONNECTING)
+    text = "\n" + "".join(f"{line}\n" for line in connecting)
+    for heading, group in GROUPS.items():
+        text += f"\n## {heading}\n"
+        text += "".join(section(name, commands[name], connecting) for name in group)
     return after_written_part(REFERENCE / "cli.md", "the commands' help texts", text)

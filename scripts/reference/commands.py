@@ -5,9 +5,8 @@ from pathlib import Path
 
 from scripts.reference import REFERENCE, generated_note
 
-from quorate.kv.catalogue import FAMILIES
 from quorate.kv.table.definition import Definition
-from quorate.node.commands.catalogue import COMMANDS, NODE_FAMILIES
+from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.traits import Trait
 
 FOLDER = REFERENCE / "commands"
@@ -42,6 +41,7 @@ Every node takes every command. Those of Redis have its replies and errors;
 [Client protocol](../protocol.md) says what holds for all commands, and explains Quorate's own.
 
 In the syntax, words in capitals are sent as they are, and what stands in brackets may be missing.
+Redis's commands with subcommands, except `DEBUG`, also have `HELP`, and so has `QUORATE.FEED`.
 A cluster that began with an earlier release [may lack some commands](levels.md).
 
 | page | commands |
@@ -62,41 +62,30 @@ At level 1, `SET` has no options, transactions are refused, and there is only da
 """
 
 
-def sections(group: str) -> dict[str, list[Definition]]:
-    """Returns the commands of a group by the title of their family, without replaced ones."""
-    return {
-        family.title: [
-            command
-            for name, command in sorted(family.commands.items())
-            if COMMANDS[name] is command
-        ]
-        for family in (*FAMILIES, *NODE_FAMILIES)
-        if family.group == group
-    }
-
-
 def rows(command: Definition) -> Iterator[str]:
-    """Yields the line of a command in its table, and one for each of its subcommands."""
-    relayed = " `QUORATE.ASK` relays it." * (Trait.RELAYED in command.traits)
-    forms = [(command.syntax.text, command.summary + relayed)]
+    """Yields the line of a command in its table, or one for each of its subcommands."""
+    forms = [(command.syntax.text, command.summary)]
     if command.subcommands is not None:
-        forms += [
+        forms = [
             (f"{command.name.upper()} {form.syntax}".rstrip(), form.summary)
             for form in sorted(command.subcommands.forms, key=lambda form: form.name)
+            if form.syntax != "HELP"
         ]
     for syntax, summary in forms:
         cells = f"`{syntax}`", summary.replace("<", "&lt;")
         yield "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
 
 
+def commands_of(group: str) -> list[Definition]:
+    return [command for _, command in sorted(COMMANDS.items()) if command.group == group]
+
+
 def page(group: str, title: str) -> str:
-    found = sections(group)
-    text = f"# {title}\n\n{NOTE}"
-    for heading, commands in found.items():
-        if heading != title and len(found) > 1:
-            text += f"\n## {heading}\n"
-        text += "\n| command | what it does |\n|---|---|\n"
-        text += "".join(row for command in commands for row in rows(command))
+    commands = commands_of(group)
+    text = f"# {title}\n\n{NOTE}\n| command | what it does |\n|---|---|\n"
+    text += "".join(row for command in commands for row in rows(command))
+    if relayed := [command for command in commands if Trait.RELAYED in command.traits]:
+        text += f"\n`QUORATE.ASK` relays {names(relayed)}.\n"
     return text
 
 
@@ -107,8 +96,7 @@ def names(commands: list[Definition]) -> str:
 def index() -> str:
     text = INDEX
     for group, (file, title) in PAGES.items():
-        commands = [command for command in COMMANDS.values() if command.group == group]
-        text += f"| [{title}]({file}.md) | {names(commands)} |\n"
+        text += f"| [{title}]({file}.md) | {names(commands_of(group))} |\n"
     return text
 
 

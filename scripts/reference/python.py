@@ -14,6 +14,8 @@ from quorate.testing import TemporaryCluster, TemporaryNode
 PAGE = REFERENCE / "python.md"
 TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MULTILINE)
 """A table with the name of a class in its heading."""
+MAX_CELL_WORDS = 36
+"""Of a longer docstring, a table has only the first paragraph."""
 HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct", "stream")
 
 
@@ -26,12 +28,18 @@ def row(name: str, method: Callable[..., object], hidden: str = "timeout") -> st
     ]
     text = re.split(r"\n\n\w+:\n", inspect.getdoc(method) or "")[0]
     assert text, f"{name} has no docstring"
+    if len(text.split()) > MAX_CELL_WORDS:
+        text = text.partition("\n\n")[0]
     return f"| `{name}{inspect.Signature(parameters)}` | {' '.join(text.split())} |\n"
 
 
 def rows(instance: object) -> str:
     methods = inspect.getmembers(instance, inspect.ismethod)
-    return "".join(row(name, method) for name, method in methods if not name.startswith("_"))
+    return "".join(
+        row(name, method)
+        for name, method in methods
+        if not name.startswith("_") and name not in HANDLES
+    )
 
 
 def rows_of_class(cls: type) -> str:

@@ -1,18 +1,20 @@
 """The written pages of the manual: their links, and the names that they must contain."""
 
 import importlib
+import inspect
+import pkgutil
 import re
 from pathlib import Path
 
 import msgspec
 import pytest
-from scripts.reference import limits
 
 from quorate.client.core.errors import exception_of
 from quorate.codec.batch import Refusal, Submission, encode_batch
 from quorate.codec.log import WriteRecord, encode_record
 from quorate.kv.formats.short_writes import Put
 from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
+from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 
@@ -21,6 +23,7 @@ DOCS = ROOT / "docs"
 PAGES = {
     path: path.read_text() for path in [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 }
+LIMITS = PAGES[DOCS / "reference/limits.md"]
 MANUAL = "\n".join(text for path, text in PAGES.items() if DOCS in path.parents)
 
 
@@ -80,8 +83,12 @@ def test_error_codes_have_their_exceptions():
 
 
 def test_limits_page_has_all_settings_classes():
-    names = {path.rsplit(".", 1)[1] for _, path in limits.SECTION.findall(PAGES[limits.PAGE])}
-    assert names == {
+    paths = re.findall(r"`(quorate[\w.]+(?:Limits|Settings))`", LIMITS)
+    classes = [pkgutil.resolve_name(path) for path in paths]
+    for settings in classes:
+        described = re.findall(r"^    (\w+): ", inspect.getdoc(settings), re.MULTILINE)
+        assert set(described) == set(settings.__struct_fields__), settings
+    assert {settings.__name__ for settings in classes} == {
         "ClerkSettings",
         "LargeRequestLimits",
         "NodeLimits",
@@ -92,6 +99,29 @@ def test_limits_page_has_all_settings_classes():
         "Settings",
         "SnapshotSettings",
     }
+
+
+def test_limits_page_has_the_defaults():
+    node, sessions = NodeSettings().limits, NodeSettings().sessions
+    rows = [
+        f"a key | {node.max_key_bytes >> 10} KiB",
+        f"a value in a command | {node.max_large_value_bytes >> 20} MiB",
+        f"a request or transaction | {node.large_request.max_request_bytes >> 20} MiB",
+        f"its arguments | {node.max_arguments:,} ",
+        f"memory of a transaction | {node.transaction_bytes >> 20} MiB",
+        f"node commands in a transaction | {node.transaction_local_commands},",
+        f"the command timeout | {node.command_timeout_us / 1e6:g} s",
+        f"clients of a node | {node.max_connections:,} ",
+        f"a client | {node.connection_pending:,}, or {node.connection_pending_bytes >> 20} MiB",
+        f"unread replies of a client | {node.connection_output_bytes >> 20} MiB",
+        f"buffers of a node | {node.node_incomplete_bytes >> 20} MiB",
+        f"buffers of a node | {node.node_pending_bytes >> 20} MiB",
+        f"buffers of a node | {node.node_output_bytes >> 20} MiB",
+        f"writes of a session | {sessions.window:,}, or {sessions.reply_bytes >> 20} MiB",
+        f"idle time of a session | {sessions.ttl_ms // 60_000} min",
+        f"sessions of a cluster | {sessions.client_sessions:,} ",
+    ]
+    assert [row for row in rows if row not in LIMITS] == []
 
 
 @pytest.mark.long

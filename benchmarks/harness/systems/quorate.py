@@ -65,11 +65,6 @@ class Quorate(System):
     def pids(self) -> list[int]:
         return [self._cluster.pid(node) for node in self._cluster.running]
 
-    @property
-    def leader_pid(self) -> int:
-        """The process of the leader that `find_leader` has found."""
-        return self._cluster.pid(self._node_at(self._servers[0]))
-
     @contextlib.contextmanager
     def killed(self, server: str) -> Iterator[None]:
         self._cluster.kill(self._node_at(server))
