@@ -120,6 +120,7 @@ class WriteExecutor:
             reply = encode_reply(ErrorReply(error.code, error.text))
         if admission is not None:
             admission.settle()
+            context.steps += keyspace.reserve.taken.take_steps()
             context.admission = None
         if context.level >= Since.WORK_CEILING:
             context.steps += len(reply) // COPIED_PER_STEP
@@ -209,7 +210,9 @@ class WriteExecutor:
         return is_near_limit and keyspace.has_reserve and keyspace.written_size < old_size
 
     def _remember_jobs(self, jobs: object, *, needs_id: bool) -> None:
-        took_job = self._keyspace.reserve.taken.add(jobs, needs_id=needs_id)
+        taken = self._keyspace.reserve.taken
+        took_job = taken.add(jobs, needs_id=needs_id)
+        self._context.steps += taken.take_steps()
         if self._context.admission is not None:
             self._context.admission.took_job = took_job
 

@@ -10,7 +10,7 @@ from tests.kv.limits.test_full_cluster import MIB, OOM, record, size, takes_lock
 from tests.kv.server import Server
 
 from quorate.kv.data.reserve import reserve_bytes
-from quorate.kv.data.taken_jobs import TakenJobs, fingerprint
+from quorate.kv.data.taken_jobs import TakenJobs
 
 POP_DUE = """
 local job = redis.call('ZRANGEBYSCORE', 'schedule', '-inf', 9, 'LIMIT', 0, 1)[1]
@@ -125,5 +125,24 @@ def test_only_the_latest_jobs_are_remembered():
     taken, jobs = TakenJobs(), [b"%20d" % number for number in range(100_000)]
     for each in jobs:
         taken.add(each, needs_id=False)
-    assert all(taken.has(fingerprint(each)) for each in jobs[-50_000:])
+    assert all(taken.has(taken.fingerprint(each)) for each in jobs[-50_000:])
     assert sum(map(len, taken.buckets.values())) <= MIB // 2
+
+
+def test_search_for_ids_counts_as_work():
+    """It takes up to 60 times as long as a copy, so an entry of such pops ran for seconds."""
+    steps = []
+    for quote in b"'", b'"':
+        batch = b",".join(quote + b"%016x" % number + quote for number in range(1000))
+        server = filled_with(batch)
+        for call in ("LPOP", "queue"), ("LPUSH", "queue", batch):
+            server.write(*call)
+            steps.append(server.machine.entry_steps)
+    assert min(steps[:2]) > 1000
+    assert min(steps[2:]) > 8000
+
+
+@pytest.mark.parametrize("name", ["LPUSH", "SADD", "HSET"])
+def test_returned_job_brings_in_no_crowd_of_short_values(name):
+    server = filled_with(job(1))
+    assert server.write(name, "new", server.write("LPOP", "queue"), *range(999)) == OOM

@@ -9,6 +9,7 @@ import re
 from hashlib import blake2b
 from typing import Final
 
+from quorate.kv.parts import sorted_in_parts
 from quorate.protocol.replies import Shaped
 from quorate.slices import pause_point
 
@@ -19,17 +20,9 @@ MAX_SEARCHED: Final = 4096
 """Only this many values of a request or reply are searched for jobs."""
 _FINGERPRINT_BYTES: Final = 8
 _BUCKET_BYTES: Final = 256 * _FINGERPRINT_BYTES
-
-
-def fingerprint(value: bytes, *, needs_id: bool = False) -> bytes:
-    """Hashes the ids of a job, or all of it if it has none. Empty if the value is no job."""
-    if not _LEAST_JOB_BYTES <= len(value) <= _MAX_JOB_BYTES:
-        return b""
-    pause_point()
-    ids = b"".join(sorted(set(_ID.findall(value))))
-    if needs_id and not ids:
-        return b""
-    return blake2b(ids or value, digest_size=_FINGERPRINT_BYTES).digest()
+_VALUE_STEPS: Final = 15
+_ID_STEPS: Final = 8
+_SEARCHED_PER_STEP: Final = 16
 
 
 class TakenJobs:
@@ -41,6 +34,24 @@ class TakenJobs:
 
     def __init__(self) -> None:
         self.buckets: dict[int, bytes] = {}
+        self._steps = 0
+
+    def fingerprint(self, value: bytes, *, needs_id: bool = False) -> bytes:
+        """Hashes the ids of a job, or all of it if it has none. Empty if the value is no job."""
+        if not _LEAST_JOB_BYTES <= len(value) <= _MAX_JOB_BYTES:
+            return b""
+        pause_point()
+        found: list[bytes] = _ID.findall(value)
+        self._steps += _VALUE_STEPS + len(value) // _SEARCHED_PER_STEP + _ID_STEPS * len(found)
+        if needs_id and not found:
+            return b""
+        ids = b"".join(sorted_in_parts([*dict.fromkeys(found)]))
+        return blake2b(ids or value, digest_size=_FINGERPRINT_BYTES).digest()
+
+    def take_steps(self) -> int:
+        """Returns the work on fingerprints. Each write takes its own: no snapshot holds it."""
+        steps, self._steps = self._steps, 0
+        return steps
 
     def add(self, jobs: object, *, needs_id: bool) -> bool:
         """Remembers the jobs in a reply or a list of arguments. Returns whether there were any."""
@@ -52,7 +63,7 @@ class TakenJobs:
                 room = max(0, MAX_SEARCHED - len(values))
                 values.extend(value[:room])
             elif isinstance(value, (bytes, bytearray)) and len(value) <= _MAX_JOB_BYTES:
-                job = fingerprint(bytes(value), needs_id=needs_id)
+                job = self.fingerprint(bytes(value), needs_id=needs_id)
                 if job:
                     self.buckets[job[0]] = (self.buckets.get(job[0], b"") + job)[-_BUCKET_BYTES:]
                     has_added = True

@@ -31,7 +31,7 @@ from quorate.kv.data.reserve import (
     record_bytes,
     reserve_bytes,
 )
-from quorate.kv.data.taken_jobs import MAX_SEARCHED, fingerprint
+from quorate.kv.data.taken_jobs import MAX_SEARCHED
 from quorate.kv.errors import NoRoomError
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
@@ -127,9 +127,10 @@ class Admission:
             self._admit_single(name, arguments, database)
 
     def _find_returned(self, arguments: list[bytes]) -> None:
+        taken = self._keyspace.reserve.taken
         for value in arguments[2:MAX_SEARCHED]:
-            job = fingerprint(value)
-            if self._keyspace.reserve.taken.has(job):
+            job = taken.fingerprint(value)
+            if taken.has(job):
                 self._returned[job] = record_bytes(len(value))
 
     def _admit_single(self, name: str, arguments: list[bytes], database: Database) -> None:
