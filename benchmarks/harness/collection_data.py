@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.announcement import LEVELS
 

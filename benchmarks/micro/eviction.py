@@ -24,7 +24,7 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.wire.announcement import LEVELS
 
 POLICIES = ("allkeys-lru", "allkeys-lfu", "volatile-lru", "allkeys-random")

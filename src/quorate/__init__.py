@@ -102,7 +102,7 @@ if TYPE_CHECKING:
     from quorate.embedded.blocking import EmbeddedNode
     from quorate.embedded.errors import NodeStoppedError
     from quorate.embedded.replicated_machine import ReplicatedMachine
-    from quorate.replica.machines.versions import IncompatibleClassError
+    from quorate.replica.state_machine import IncompatibleClassError
 
 __all__ = [
     "AccessError",
@@ -212,7 +212,7 @@ _HOMES = (
     "client.clerk.asynchronous",
     "classes.context",
     "classes.replicated",
-    "replica.machines.versions",
+    "replica.state_machine",
     "embedded.errors",
     "embedded.async_handle",
     "embedded.asynchronous",

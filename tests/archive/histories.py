@@ -7,11 +7,10 @@ from tests.replica.recorded_logs.log import load
 from tests.support.configurations import configuration_of
 
 from quorate.archive.archive import Archive
-from quorate.archive.piece_file import PieceContents
+from quorate.archive.contents import PieceContents
 from quorate.codec.log import decode_record
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk

@@ -8,11 +8,16 @@ from tests.archive.memory_store import MemoryStore
 
 from quorate.archive import piece_file
 from quorate.archive.archive import Archive, find_archive
-from quorate.archive.errors import DamageError, LaterReleaseError
-from quorate.archive.gaps import Runs
+from quorate.archive.contents import (
+    DamageError,
+    LaterReleaseError,
+    PieceContents,
+    decode_piece,
+    encode_piece,
+)
 from quorate.archive.names import ArchivedSnapshot, Piece, parse_piece, parse_snapshot
 from quorate.archive.object_store import ArchiveError, StoredObject
-from quorate.archive.piece_file import PieceContents, decode_piece, encode_piece
+from quorate.archive.view import Runs
 from quorate.runtime.stores.location import open_store
 from quorate.storage.readables import ReadableBytes
 

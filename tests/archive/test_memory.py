@@ -7,7 +7,6 @@ from tests.archive.histories import WRITER, Archived
 from tests.archive.memory_store import MemoryStore
 
 from quorate.archive.archive import Archive, find_archive
-from quorate.archive.gaps import find_gaps
 from quorate.archive.memory import (
     ArchiveMemory,
     find_loss,
@@ -17,9 +16,9 @@ from quorate.archive.memory import (
 )
 from quorate.archive.names import ArchivedSnapshot
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.view import ArchiveView, list_end
+from quorate.archive.view import ArchiveView, find_gaps, list_end
 from quorate.codec.origin import NO_ORIGIN, new_origin
-from quorate.restore.verification import verify_archive
+from quorate.restore.points_in_time import verify_archive
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 DAY_MS = 86_400_000

@@ -8,14 +8,15 @@ from tests.fuzz.drawn_calls import draw_call, first_calls, first_stream_calls
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser
 from quorate.kv.acl.users import DEFAULT_ID, hash_password
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.data.settings import EvictionPolicy
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import (
+    Attempt,
     ChangeSettings,
     LoggedTransaction,
     MarkReads,
     ProposeMaxMemory,
+    PutBack,
     SetMaxMemory,
     Shrink,
     Watched,

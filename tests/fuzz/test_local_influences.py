@@ -26,17 +26,17 @@ from quorate.kv.acl.user_changes import SetUser
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.formats.blocking_writes import Attempt
-from quorate.kv.formats.contents import KeyspaceHash
 from quorate.kv.formats.entries import (
+    Attempt,
     LoggedCommand,
     LoggedTransaction,
     LongTransaction,
     encode_request,
 )
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query, TransactionQuery
+from quorate.kv.reads import Query, TransactionQuery
 from quorate.kv.writes import AnyWrite
 from quorate.wire.announcement import LEVELS
 

@@ -12,7 +12,7 @@ from quorate.kv.formats.entries import (
     encode_request,
 )
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.wire.announcement import LEVELS
 
 

@@ -5,10 +5,10 @@ import math
 import pytest
 from tests.kv.server import Server
 
-from quorate.kv.blocking import TOO_LATE, sources_of
 from quorate.kv.data.events.records import Attempted
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
+from quorate.kv.formats.entries import Attempt, PutBack
 from quorate.kv.table.demand import Side
+from quorate.kv.writes import TOO_LATE, sources_of
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 MALFORMED = ErrorReply("ERR", "malformed command")

@@ -3,7 +3,7 @@
 import pytest
 from tests.kv.server import START_MS, Server
 
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 
 MANY = 3_000
 LONG = 3 * 1024 * 1024

@@ -11,17 +11,15 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.events.records import KeyChanged, KeysRead
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.events.subscriber_counts import CHANNEL
-from quorate.kv.data.key_counts import KeyCounts
-from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.marks import LEAST_PLACES
+from quorate.kv.data.events.subscribers import CHANNEL
+from quorate.kv.data.keyspace import KeyCounts, Keyspace
 from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.settings import EvictionPolicy
-from quorate.kv.eviction.evictor import SHRINK_STEPS, WRITE_STEPS
-from quorate.kv.eviction.victims import Victims
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.data.use_counters import LEAST_SLOTS
+from quorate.kv.eviction import SHRINK_STEPS, WRITE_STEPS, Victims
 from quorate.kv.formats.entries import MarkReads, Shrink
-from quorate.kv.query import Query
+from quorate.kv.formats.section import KeyspaceHash
+from quorate.kv.reads import Query
 from quorate.kv.table.context import Random
 from quorate.kv.table.settings import with_changes
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
@@ -103,7 +101,7 @@ def test_restored_machine_evicts_the_same_keys(policy):
     assert contents(restored) == contents(server)
 
 
-def test_marks_are_compared_and_go_with_their_policy():
+def test_counters_are_compared_and_go_with_their_policy():
     server, other = cache("allkeys-lru"), cache("allkeys-lru")
     for each, key_hash in ((server, 1), (other, 2**31)):
         fill(each, "k", 105)
@@ -112,7 +110,7 @@ def test_marks_are_compared_and_go_with_their_policy():
     assert contents(server) != contents(other)
     server.configure("maxmemory-policy", "noeviction")
     server.write("FLUSHALL")
-    assert sum(map(len, server.machine.snapshot())) < LEAST_PLACES
+    assert sum(map(len, server.machine.snapshot())) < LEAST_SLOTS
 
 
 @pytest.mark.long
@@ -302,7 +300,7 @@ def test_lowered_limit_is_reached_in_bounded_steps_while_writes_succeed():
 # ---------------------------------------------------------------------- reads
 
 
-def test_reads_are_reported_only_near_the_limit_and_only_for_marks():
+def test_reads_are_reported_only_near_the_limit_and_only_for_counters():
     server = cache("allkeys-lru")
     server.machine.listen()
     fill(server, "k", 50)

@@ -1,8 +1,10 @@
+"""Glob patterns, matched directly and as regular expressions."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.glob import glob_matches
+from quorate.kv.glob import compile_pattern, glob_matches
 
 
 def twin(pattern, name):
@@ -79,3 +81,20 @@ def test_it_is_what_redis_does(pattern, name):
 @pytest.mark.parametrize("unit", [b"*a", b"?", b"[a-z]", b"\\a", b"*?", b"a"])
 def test_long_pattern_is_quick(unit):
     assert not glob_matches(unit * 500_000, b"appendfsync")
+
+
+def words(letters, longest):
+    return st.lists(st.sampled_from(letters), max_size=longest).map(bytes)
+
+
+@pytest.mark.long
+@given(words(b"ab**?[[]^-\\\xff", 8), st.lists(words(b"aab*[]^-\\\n\xff", 4), min_size=8))
+def test_same_as_glob(pattern, keys):
+    matches = compile_pattern(pattern)
+    assert [bool(matches(key)) for key in keys] == [glob_matches(pattern, key) for key in keys]
+
+
+@pytest.mark.processor(3)
+def test_a_long_key_takes_little_time():
+    """A user with such a pattern could stall a node for many seconds by one command."""
+    assert not compile_pattern(b"*a*a*:[0-9]")(b"a" * 30_000_000)

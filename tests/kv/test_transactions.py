@@ -10,7 +10,7 @@ from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, encode_request
 from quorate.kv.old_levels.caps import MAX_BIT_BYTES, MAX_REPLY_BYTES
 from quorate.kv.old_levels.transactions import MAX_WORK
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.protocol.replies import NULL_ARRAY, OK, ErrorReply
 
 

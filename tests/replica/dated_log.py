@@ -2,7 +2,7 @@
 
 from quorate.codec.batch import OpenSession, Submission, encode_batch
 from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_request
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level

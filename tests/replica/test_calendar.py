@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from tests.kv.examples import few_examples
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog, encoded
 
-from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.formats.entries import LoggedTransaction, Watched
 from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.restore.replay import Replay

@@ -1,6 +1,6 @@
 """A window of checksums keeps each at its index, and stays bounded."""
 
-from quorate.replica.comparison.checksums import KEPT_CHECKSUMS, Window
+from quorate.replica.checksums import KEPT_CHECKSUMS, Window
 
 
 def checksums(start, stop):

@@ -4,9 +4,9 @@ from itertools import repeat
 
 import pytest
 
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.comparison.digester import Digester
+from quorate.replica.digester import Digester
 from quorate.replica.settings import SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 

@@ -15,7 +15,7 @@ from quorate.codec.errors import DecodeError
 from quorate.kv.formats.entries import OK_REPLY
 from quorate.kv.formats.short_writes import Append, Delete, Put
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable

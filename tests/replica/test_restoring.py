@@ -13,11 +13,11 @@ from quorate.raft.messages import InstallSnapshot
 from quorate.raft.ready import DurableState
 from quorate.raft.settings import Settings
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.machines.state_machine import SECTION_BYTES
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
+from quorate.replica.state_machine import SECTION_BYTES
 
 MEMBERS = configuration_of([1, 2, 3])
 

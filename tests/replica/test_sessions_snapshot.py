@@ -7,9 +7,9 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 from tests.kv.examples import few_examples
 
 from quorate.codec.batch import OpenedSession, OpenSession, Submission
-from quorate.replica.machines.state_machine import SECTION_BYTES
 from quorate.replica.sessions import FREED_PER_STEP, SessionTable
 from quorate.replica.settings import SessionLimits
+from quorate.replica.state_machine import SECTION_BYTES
 
 LIMITS = SessionLimits(client_sessions=4, protected_ms=10, ttl_ms=100)
 

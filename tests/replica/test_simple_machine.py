@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 import pytest
 
 from quorate.replica import SECTION_BYTES, SimpleMachine
-from quorate.replica.machines.plain_values import BATCH_VALUES
-from quorate.replica.machines.state_machine import SnapshotRefusedError
+from quorate.replica.simple_machine import BATCH_VALUES
+from quorate.replica.state_machine import SnapshotRefusedError
 
 
 class Notes(SimpleMachine):

@@ -8,14 +8,11 @@ from tests.archive.memory_store import MemoryStore
 from tests.replica.dated_log import HOUR_MS, START_MS, YEAR_MS, DatedLog
 from tests.support.configurations import configuration_of
 
-from quorate.archive.archive import Archive
-from quorate.archive.errors import NoSuchPointInTimeError
-from quorate.archive.piece_file import PieceContents
-from quorate.archive.retention import remove_old
+from quorate.archive.archive import Archive, remove_old
+from quorate.archive.contents import NoSuchPointInTimeError, PieceContents
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk

@@ -9,12 +9,12 @@ from tests.archive.histories import history_of
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import encode_request
 from quorate.kv.formats.subscriptions import CountSubscribers
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.raft.configuration import Member
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.machines.new_history import NewHistory
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level
+from quorate.replica.state_machine import NewHistory
 from quorate.restore.new_cluster import check_is_unused, write_new_cluster
 from quorate.restore.replay import Replay
 from quorate.storage.errors import IdentityError

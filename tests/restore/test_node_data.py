@@ -8,16 +8,15 @@ import pytest
 from tests.restore.stopped_nodes import CLIENT, DATE_MS, ORDERED, command, log_of, store_log, writes
 from tests.support.configurations import configuration_of
 
-from quorate.archive.errors import DamageError, LaterReleaseError, NoSuchPointInTimeError
+from quorate.archive.contents import DamageError, LaterReleaseError, NoSuchPointInTimeError
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import decode_reply
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.raft.configuration import Member
-from quorate.replica.failures import ApplyError, Place
-from quorate.restore.new_cluster import write_snapshot
+from quorate.replica.state_machine import ApplyError, Place
+from quorate.restore.new_cluster import is_made, make_cluster_without, write_snapshot
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
-from quorate.restore.skipping import is_made, make_cluster_without
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError

@@ -6,16 +6,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.archive.histories import CLOCK_OFFSETS, Archived, history_of
 
-from quorate.archive.errors import LaterReleaseError, NoSuchPointInTimeError
-from quorate.archive.piece_file import PieceContents
-from quorate.archive.retention import remove_old
+from quorate.archive.archive import remove_old
+from quorate.archive.contents import LaterReleaseError, NoSuchPointInTimeError, PieceContents
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import encode_level
-from quorate.restore.points_in_time import LATEST, PointInTime, replay_to_point_in_time
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
-from quorate.restore.verification import verify_archive
+from quorate.restore.points_in_time import (
+    LATEST,
+    PointInTime,
+    replay_to_point_in_time,
+    verify_archive,
+)
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.background import map_ahead
 
 

@@ -95,7 +95,7 @@ def test_no_module_reads_the_wall_clock():
         ("runtime/clock.py", "time_ns"),
         # Dates as values in a user's state, and the clocks that a user's command must not read.
         *{(f"classes/{name}.py", "from datetime") for name in ("context", "values/kinds")},
-        ("replica/machines/plain_values.py", "from datetime"),
+        ("replica/simple_machine.py", "from datetime"),
         *{
             ("testing/classes/local_inputs.py", name)
             for name in ("asctime", "ctime", "datetime", "gmtime", "localtime", "strftime")

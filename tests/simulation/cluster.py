@@ -2,7 +2,7 @@
 
 import random
 
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings

@@ -5,7 +5,7 @@ import random
 from tests.simulation.cluster import MS, value_at
 
 from quorate.client.core.settings import ClerkSettings
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.settings import Settings

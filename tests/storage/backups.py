@@ -1,7 +1,7 @@
 """What a backup holds, for tests."""
 
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits

@@ -13,7 +13,7 @@ from tests.transfer.sample_data import DATABASES, LIBRARY, fill
 from quorate.codec.log import decode_record
 from quorate.kv.data.keyspace import MAX_FREED
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.protocol.replies import ErrorReply
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.protocol.status import NodeStatus
-from quorate.replica.comparison.rounds import RoundState
+from quorate.replica.rounds import RoundState
 
 _SILENT, _BEHIND, _CUT_OFF = "silent", "behind", "cut off"
 _TEXTS = {

@@ -8,13 +8,12 @@ from pathlib import Path
 
 import msgspec
 
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
-from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Upkeep
+from quorate.kv.formats.entries import Attempt, LoggedCommand, LoggedTransaction, PutBack, Upkeep
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.formats.subscriptions import SubscriberChange
 from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
-from quorate.replica.failures import ApplyError, Place
+from quorate.replica.state_machine import ApplyError, Place
 
 GUIDE = "docs/operate/failing-command.md"
 _SHOWN = 5

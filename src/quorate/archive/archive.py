@@ -1,25 +1,36 @@
 """The objects of one cluster's archive: lists, reads, writes and removes them.
 
 Committed entries are equal on all nodes and never change. So any node may write any of them, and
-pieces may overlap. This module does not know which objects are needed.
+pieces may overlap. `view` decides which objects a node has to add.
 """
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import chain, islice, takewhile
 from urllib.parse import unquote
 
 import msgspec
 
 from quorate.archive import names
-from quorate.archive.clock_offset import ClockOffsets, nearest_offset_ms
-from quorate.archive.errors import DamageError, LaterReleaseError, NoArchiveError, reading
+from quorate.archive.contents import (
+    MAX_PIECE_ENTRIES,
+    ClockOffsets,
+    DamageError,
+    LaterReleaseError,
+    NoArchiveError,
+    PieceContents,
+    decode_piece,
+    encode_piece,
+    nearest_offset_ms,
+    reading,
+)
 from quorate.archive.names import ArchivedSnapshot, Piece
 from quorate.archive.object_store import ArchiveError, ObjectStore, StoredObject
-from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents, decode_piece, encode_piece
 from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry
+from quorate.replica.records import SectionHead
 from quorate.replica.replicated_state import decode_section
 from quorate.storage.disk import Readable
 from quorate.storage.readables import ReadableBytes
@@ -27,6 +38,8 @@ from quorate.storage.snapshot_file import read_sections
 
 _MAX_FOREIGN_OBJECTS = 100
 """A folder is not an archive if its `log/` begins with more unrelated objects than this."""
+
+_REMOVED_AT_A_TIME = 1000
 
 
 class _Label(msgspec.Struct):
@@ -111,6 +124,11 @@ class Archive:
         self, snapshot: ArchivedSnapshot
     ) -> contextlib.AbstractContextManager[Readable]:
         return self._store.open(self._folder + snapshot.name)
+
+    def snapshot_head(self, snapshot: ArchivedSnapshot) -> SectionHead:
+        """Reads the index and the times of a snapshot, or raises `DamageError`."""
+        with self.open_snapshot(snapshot) as file:
+            return read_head(file, self.location_of(snapshot))
 
     def add_label(self) -> None:
         """Writes the object by which readers find the archive."""
@@ -217,3 +235,50 @@ def _archive_in(store: ObjectStore, folder: str) -> Archive | None:
             f"{store.location(folder + names.LABEL)} is damaged: write "
             '{"cluster_id": "ID"} into it, with the id of the cluster'
         ) from error
+
+
+def read_head(file: Readable, location: str) -> SectionHead:
+    """Reads the beginning of a snapshot, which `location` names in a `DamageError`."""
+    with reading(location):
+        return decode_section(next(read_sections(file, location), b"")).head
+
+
+# ---------------------------------------------------------------------- retention
+
+
+def remove_old(archive: Archive, *, keep_ms: int) -> ArchivedSnapshot | None:
+    """Removes the objects that are not needed to restore any point in the last `keep_ms`.
+
+    That time counts back from the newest snapshot, and has to have passed in both Unix time and
+    cluster time: a clock that jumps ahead must not empty the archive. Snapshots are removed first,
+    so an interruption leaves no gap between restorable points.
+
+    Returns:
+        The snapshot with which the archive begins now, if anything was removed.
+    """
+    snapshots = archive.snapshots()
+    first = _last_old_snapshot(archive, snapshots, keep_ms)
+    if first is None:
+        return None
+    needless = [snapshot for snapshot in snapshots if snapshot.last < first.last]
+    archive.remove(needless)
+    removed = len(needless)
+    pieces = takewhile(lambda piece: piece.last <= first.last, archive.pieces())
+    while some := list(islice(pieces, _REMOVED_AT_A_TIME)):
+        archive.remove(some)
+        removed += len(some)
+    return first if removed else None
+
+
+def _last_old_snapshot(
+    archive: Archive, snapshots: list[ArchivedSnapshot], keep_ms: int
+) -> ArchivedSnapshot | None:
+    old = [each for each in snapshots if each.date_ms <= snapshots[-1].date_ms - keep_ms]
+    if not old:
+        return None
+    latest_ms = archive.snapshot_head(snapshots[-1]).time_ms - keep_ms
+    for snapshot in reversed(old):
+        with suppress(DamageError):  # the archive cannot begin with it
+            if archive.snapshot_head(snapshot).time_ms <= latest_ms:
+                return snapshot
+    return None

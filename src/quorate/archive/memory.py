@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from quorate.archive.archive import Archive
-from quorate.archive.gaps import Gap
 from quorate.archive.names import ArchivedSnapshot, Piece
+from quorate.archive.view import Gap
 from quorate.codec.errors import DECODER_ERRORS, DecodeError
 from quorate.storage.disk import Disk, read_file, replace_file
 

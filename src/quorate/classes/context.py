@@ -27,7 +27,7 @@ class Circumstances:
         running_query: the name of the query that is running, if one is.
         depth: how many commands and queries have been entered and not left.
         version: the version in force.
-        date_ms: the stored date (`quorate.replica.calendar`) of the entry, or of the query.
+        date_ms: the stored date (`quorate.replica.records`) of the entry, or of the query.
         shift_ms: the shown date minus the stored one.
         random: the generator of the entry, made at its first use.
         runs: how often this process has run each method, to space out checks of the state.

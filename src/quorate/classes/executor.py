@@ -12,7 +12,7 @@ from quorate.classes.queries import ChangeWatch
 from quorate.classes.replicated import Replicated, attach
 from quorate.classes.replies import limited, refusal
 from quorate.classes.timers import TimerTable
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 from quorate.slices import pause_point
 
 TIMERS_PER_ENTRY = 256

@@ -15,7 +15,7 @@ from quorate.classes.exceptions import (
     store_exception,
 )
 from quorate.classes.values.codec import ValueCodec
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
 """The limit on the reply to a command, which every node stores until the caller has it."""

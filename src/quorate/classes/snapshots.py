@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.errors import UnstorableError
 from quorate.classes.executor import Executor
-from quorate.replica.machines.state_machine import SnapshotRefusedError
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError, SnapshotRefusedError
 
 _HEADER = b"quorate class 1\n"
 """Begins the first section, in which the declaration in force follows. 1 is the format."""

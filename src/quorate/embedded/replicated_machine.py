@@ -12,7 +12,7 @@ from quorate.embedded.services import QueryFailure, as_bytes, machine_service
 from quorate.node.local.call import LocalCall
 from quorate.node.settings import NodeSettings
 from quorate.protocol.status import NodeStatus
-from quorate.replica.machines.state_machine import StateMachine
+from quorate.replica.state_machine import StateMachine
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.life.embedded_config import embedded_config
 

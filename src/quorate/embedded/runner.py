@@ -10,7 +10,7 @@ from quorate.embedded.link import NodeLink
 from quorate.embedded.pauses import PauseWatch
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo, NodeStatus
-from quorate.replica.failures import ApplyError
+from quorate.replica.state_machine import ApplyError
 from quorate.runtime.background import running_tasks
 from quorate.server.config import ServerConfig
 from quorate.server.life.cycle import LifeCycle

@@ -11,12 +11,12 @@ from quorate.classes.host import ClassHost, Incident
 from quorate.classes.machine import ClassMachine
 from quorate.classes.versions.compatibility import own_version
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS
 from quorate.kv.figures import Figures
 from quorate.node.service import Service
-from quorate.replica.comparison.digester import OrderedHash
-from quorate.replica.machines.state_machine import StateMachine
+from quorate.replica.digester import OrderedHash
+from quorate.replica.state_machine import StateMachine
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
 QueryT = TypeVar("QueryT")

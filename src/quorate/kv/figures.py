@@ -2,8 +2,8 @@
 
 import msgspec
 
+from quorate.kv.data.script_records import ScriptFigures
 from quorate.kv.data.settings import ClusterSettings
-from quorate.kv.data.types.scripts import ScriptFigures
 
 
 class Figures(msgspec.Struct, frozen=True):

@@ -1,9 +1,15 @@
 r"""Redis's glob patterns (`stringmatchlen`): `*`, `?`, `[a-c]`, `[^a]` and `\*`.
 
-`fnmatch` does not fit: it compiles each pattern to a regular expression, which takes a hundred
-times as long as one match of a short name, and seconds for a pattern of a megabyte. The work here
-depends on the length of the name and hardly on the length of the pattern, and nothing is cached.
+`glob_matches` is for a few short names. Its work depends on the length of the name and hardly on
+that of the pattern, and nothing is cached. `fnmatch` would compile each pattern, which takes a
+hundred times as long as one such match, and seconds for a pattern of a megabyte.
+
+`compile_pattern` is for many or long names, of which `glob_matches` reads only three megabytes a
+second: a user's rules meet every key of every command, and `KEYS` every key of a database.
 """
+
+import re
+from collections.abc import Callable
 
 from quorate.slices import pause_point
 
@@ -13,6 +19,11 @@ _CLASS_ROUNDS_PER_PAUSE = 16
 
 _STAR, _QUESTION, _OPEN, _BACKSLASH = b"*?[\\"
 _CLOSE, _CARET, _DASH = b"]^-"
+
+Matcher = Callable[[bytes], object]
+"""Returns None unless the pattern matches the whole key."""
+_elements = re.compile(rb"\[\^?(?:\\.|[^\]]-.|[^\]])*\]?|\\.|.", re.DOTALL).findall
+_BYTES = [bytes([byte]) for byte in range(256)]
 
 
 def glob_matches(pattern: bytes, name: bytes) -> bool:
@@ -96,3 +107,31 @@ def _match_class(pattern: bytes, position: int, byte: int) -> int | None:
         position += 1
     # Like Redis: a class that is not closed ends with the pattern.
     return min(position + 1, end) if found != excluded else None
+
+
+# ---------------------------------------------------------------------- as regular expressions
+
+
+def compile_pattern(pattern: bytes) -> Matcher:
+    """Returns a matcher that takes time in proportion to the length of a key."""
+    parts = [b""]  # between the stars
+    for element in _elements(pattern):
+        if element == b"*":
+            parts.append(b"")
+        else:
+            parts[-1] += _one_byte(element)
+    first, *others = parts
+    # Greedy stars are faster. Only one may backtrack, or the time would multiply.
+    greedy = 2 if others[-1:] == [b""] else 1
+    # The first match of an inner part is as good as any, so an atomic group tries no other.
+    inner = b"".join(b"(?>.*?%b)" % part for part in others[:-greedy])
+    last = b"".join(b".*" + part for part in others[-greedy:])
+    return re.compile(first + inner + last, re.DOTALL).fullmatch
+
+
+def _one_byte(element: bytes) -> bytes:
+    if not element.startswith(b"["):
+        return b"." if element == b"?" else re.escape(element[-1:])
+    pause_point()
+    members = b"".join(byte for byte in _BYTES if glob_matches(element, byte))
+    return b"[%b]" % re.escape(members) if members else b"(?!)"

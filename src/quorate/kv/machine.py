@@ -13,15 +13,15 @@ from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import Users, UsersChanged
 from quorate.kv.data.events.records import Event, SettingsChanged
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.key_counts import KeyCounts
 from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
     LARGEST_VALUE_BYTES,
+    KeyCounts,
     Keyspace,
 )
+from quorate.kv.data.script_records import ScriptFigures
 from quorate.kv.data.script_store import sha_of
-from quorate.kv.data.types.scripts import ScriptFigures
 from quorate.kv.errors import printable
 from quorate.kv.figures import Figures
 from quorate.kv.formats import snapshot as sections
@@ -36,8 +36,7 @@ from quorate.kv.formats.entries import (
 )
 from quorate.kv.formats.short_writes import Put
 from quorate.kv.old_levels import level1
-from quorate.kv.query import Query, TransactionQuery
-from quorate.kv.read_executor import ReadExecutor
+from quorate.kv.reads import Query, ReadExecutor, TransactionQuery
 from quorate.kv.table.context import STEPS_PER_PAUSE, Context
 from quorate.kv.work import COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.write_executor import WriteExecutor
@@ -154,8 +153,8 @@ class KeyValueMachine:
             # A shortcut for the most frequent write, which fits into the margin of `maxmemory`.
             # It counts other work than the executor, so only replicated state may choose it.
             keyspace.databases[0].set(write.key, write.value)
-            if keyspace.marks.has_table:
-                keyspace.marks.note_use(crc32(write.key))
+            if keyspace.use_counters.has_table:
+                keyspace.use_counters.note_use(crc32(write.key))
             if self._context.level >= Since.WORK_CEILING:
                 self._writes.count_steps(COMMAND_STEPS + size // COPIED_PER_STEP)
             elif keyspace.max_memory:

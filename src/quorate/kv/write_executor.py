@@ -4,34 +4,39 @@ Each write is executed by the rules of the level in force at its entry, so that 
 their meaning. The rules that only old levels have are in `old_levels`.
 """
 
+import math
 from functools import partial
 from typing import Final
 
 import msgspec
 
-from quorate.kv import blocking, transactions
+from quorate.kv import transactions
 from quorate.kv.acl.user_changes import DeleteUsers, SetAdmin, SetUser, UserChange, apply_change
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.events.records import Attempted
 from quorate.kv.data.keyspace import (
     DATABASES,
     Keyspace,
 )
-from quorate.kv.data.taken_jobs import MAX_SEARCHED
+from quorate.kv.data.reserve import MAX_SEARCHED
+from quorate.kv.data.types.list_value import List
+from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.errors import RefusedError, out_of_memory
-from quorate.kv.eviction.evictor import Evictor
+from quorate.kv.eviction import Evictor
 from quorate.kv.formats import short_writes
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import (
     MALFORMED_REPLY,
     OK_REPLY,
+    Attempt,
     ChangeSettings,
     LoggedCommand,
     LoggedTransaction,
     LongTransaction,
     MarkReads,
     ProposeMaxMemory,
+    PutBack,
     SetMaxMemory,
     Shrink,
     Watched,
@@ -49,9 +54,10 @@ from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.table.access import categories_of
 from quorate.kv.table.admission import FROM_LISTS, POPS, REMOVALS_BY_VALUE, Admission, has_found
 from quorate.kv.table.context import Context
+from quorate.kv.table.demand import Side
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
-from quorate.kv.writes import WITHOUT_DATA, AnyWrite, as_request
+from quorate.kv.writes import TOO_LATE, WITHOUT_DATA, AnyWrite, as_request
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, ErrorReply, Reply
 from quorate.slices import pause_point
@@ -61,6 +67,9 @@ _BYTES_PER_STEP_OF_FEW_KEYS: Final = 2
 _WATCHED_STEPS: Final = 5
 _SCRIPT_LIMITS: Final = frozenset(("max-work-ms", "maxmemory"))
 _ARGUMENTS_FREED_AT_ONCE: Final = 50_000
+
+_ELEMENT_STEPS: Final = 20
+_NIL_REPLIES: Final = (encode_reply(None), encode_reply(NULL_ARRAY))
 
 
 class WriteExecutor:
@@ -159,7 +168,7 @@ class WriteExecutor:
         context.database = self._keyspace.databases[database]
         context.time_ms = self._keyspace.clock.now_ms
         context.position = self.position = self.position + 1
-        context.marks_uses = self._keyspace.marks.has_table
+        context.counts_uses = self._keyspace.use_counters.has_table
         return context
 
     # ------------------------------------------------------------------ commands
@@ -235,19 +244,29 @@ class WriteExecutor:
             return MALFORMED_REPLY
         if 0 < write.deadline_ms < self._keyspace.clock.now_ms:
             events.add(Attempted(write.turn, database, [], was_empty=False))
-            return encode_reply(blocking.TOO_LATE)
+            return encode_reply(TOO_LATE)
         reply = b""
         try:
             reply = self._execute_command(database, write.user, arguments, size)
         finally:
-            events.add(Attempted(write.turn, database, arguments, blocking.is_nil(reply)))
+            events.add(Attempted(write.turn, database, arguments, reply in _NIL_REPLIES))
         return reply
 
     def _put_back(self, write: PutBack, size: int) -> bytes:
+        """Raises `RefusedError` if the key has another type by now."""
         if self._context.level < Since.BLOCKING or write.database >= DATABASES:
             return MALFORMED_REPLY
-        self._context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
-        return blocking.put_back(self._begin(write.database), write)
+        context = self._begin(write.database)
+        context.steps = COMMAND_STEPS + size // COPIED_PER_STEP
+        scored = len(write.elements) if write.side is Side.BY_SCORE else 0
+        if len(write.scores) != scored or any(map(math.isnan, write.scores)):
+            return MALFORMED_REPLY
+        if write.side is Side.BY_SCORE:
+            _add_members(context, write)
+        else:
+            _push_elements(context, write)
+        context.steps += _ELEMENT_STEPS * len(write.elements)
+        return OK_REPLY
 
     # ------------------------------------------------------------------ transactions
 
@@ -369,3 +388,24 @@ class WriteExecutor:
             return MALFORMED_REPLY
         self._context.steps = change_subscribers(change, self._keyspace, self._context.level)
         return OK_REPLY
+
+
+def _push_elements(context: Context, write: PutBack) -> None:
+    elements, is_left = context.collection(write.key, List), write.side is Side.LEFT
+    context.database.prepare_change(write.key, elements)
+    elements.push(write.elements, is_left=is_left)
+    context.database.update(write.key, elements)
+    context.notify(EventClass.LIST, b"lpush" if is_left else b"rpush", write.key)
+
+
+def _add_members(context: Context, write: PutBack) -> None:
+    """A member that was added again meanwhile keeps its newer score."""
+    members = context.collection(write.key, SortedSet)
+    scores = dict(zip(write.elements, write.scores, strict=True))
+    missing = [member for member in scores if members.get(member) is None]
+    if missing:
+        context.database.prepare_change(write.key, members)
+        for member in missing:
+            members.set(member, scores[member])
+        context.database.update(write.key, members)
+        context.notify(EventClass.SORTED_SET, b"zadd", write.key)

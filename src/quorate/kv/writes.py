@@ -1,4 +1,4 @@
-"""Writes of all levels as bytes of the log."""
+"""Writes of all levels as bytes of the log, and what a node reads from a logged `Attempt`."""
 
 from itertools import chain
 from typing import Final, get_args
@@ -8,10 +8,12 @@ import msgspec
 from quorate.kv.acl.user_changes import UserChange
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.errors import RefusedError
 from quorate.kv.formats import short_writes
 from quorate.kv.formats.argument_decoding import decode_arguments
-from quorate.kv.formats.blocking_writes import Attempt, BlockingWrite
 from quorate.kv.formats.entries import (
+    Attempt,
+    BlockingWrite,
     LoggedCommand,
     LoggedTransaction,
     LongCommand,
@@ -23,7 +25,9 @@ from quorate.kv.formats.entries import (
 from quorate.kv.formats.short_writes import ShortWrite
 from quorate.kv.formats.subscriptions import SubscriberChange
 from quorate.kv.table.definition import Command
+from quorate.kv.table.demand import Probe
 from quorate.protocol.levels import Since
+from quorate.protocol.replies import ErrorReply
 from quorate.slices import in_parts
 
 _OtherWrite = ShortWrite | BlockingWrite | UserChange | SettingsChange | Upkeep | SubscriberChange
@@ -35,6 +39,11 @@ decode_write: Final = msgspec.msgpack.Decoder(
     LoggedCommand | LoggedTransaction | _OtherWrite
 ).decode
 _decode_long: Final = msgspec.msgpack.Decoder(LongCommand | LongTransaction | _OtherWrite).decode
+
+TOO_LATE: Final = ErrorReply(
+    "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
+)
+"""The reply to an `Attempt` after its deadline."""
 
 
 def decode_long_write(encoded: bytes) -> AnyWrite:
@@ -92,3 +101,16 @@ def other_encoding(encoded: bytes) -> bytes:
     if isinstance(write, LoggedTransaction):
         return encode_request(LoggedTransaction(user, write.watched, write.calls))
     return encode_write(COMMANDS[write.arguments[0]], write.arguments, write.database, user)
+
+
+def sources_of(call: list[bytes]) -> tuple[Probe, ...]:
+    """Returns what an attempt competes for; nothing if its call is wrong or never waits."""
+    command = COMMANDS.get(call[0]) if call else None
+    if command is None or command.waits_for is None:
+        return ()
+    try:
+        command.syntax.check_length(call)
+        demand = command.waits_for(call)
+    except RefusedError:
+        return ()
+    return () if demand is None else demand.sources

@@ -13,7 +13,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from itertools import count
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.backup_jobs import (
     BackupChecked,
     BackupFailed,

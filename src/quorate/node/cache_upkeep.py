@@ -7,7 +7,7 @@ the data shrink while it is above `maxmemory`, because no client may write to ma
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.figures import Figures
 from quorate.kv.formats.entries import MAX_MARKED_READS, MarkReads, Shrink, encode_request

@@ -10,7 +10,7 @@ from functools import partial
 
 from quorate.kv.data.events.records import WorkMeasured
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.auth.admin_setter import AdminSetter
 from quorate.node.auth.login_watch import LoginWatch
 from quorate.node.authorizer import Authorizer

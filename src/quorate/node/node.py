@@ -16,7 +16,7 @@ import msgspec
 
 from quorate.kv.acl.users import Users, UsersChanged
 from quorate.kv.data.events.records import KeysRead, ScriptLogged, SettingsChanged, WorkMeasured
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.cache_upkeep import CacheUpkeep
 from quorate.node.cluster.comparison import Comparer

@@ -5,7 +5,7 @@ from quorate.node.backup_jobs import BackupJob
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
 from quorate.protocol.status import Quarantine
-from quorate.replica.ready import ReplicaReady
+from quorate.replica.replica import ReplicaReady
 
 
 class GatewayReady:

@@ -7,16 +7,15 @@ import msgspec
 
 from quorate.kv.data.events.records import Event
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.figures import Figures
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
 from quorate.node.requests.own_session import EncodeReply
 from quorate.node.requests.results import encode_write_reply
-from quorate.replica.comparison.digester import ContentsHash
-from quorate.replica.machines.state_machine import StateMachine
-from quorate.replica.machines.versions import OwnVersion
+from quorate.replica.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState
+from quorate.replica.state_machine import OwnVersion, StateMachine
 from quorate.wire.announcement import MachineVersion
 
 

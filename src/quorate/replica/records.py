@@ -1,11 +1,65 @@
-"""The records of a replica: the sections of its snapshots, and a change of the level."""
+"""The date and the level of a cluster, and the records in which log and snapshots hold them.
 
-from collections.abc import Iterator
+A date is a Unix time in milliseconds, derived from cluster time. There are two. Keys expire by the
+*stored date*, and their deadlines are expressed in it. It never goes back, so values that must
+always increase can be derived from it. The *shown date* is the one that clients send and receive.
+The two are equal until an operator corrects the date.
+
+A correction changes only the difference between them. It thus shifts all deadlines at once without
+rewriting any: times to live are unchanged, an expired key stays expired, and a snapshot in progress
+stays valid.
+"""
+
+from typing import NamedTuple
 
 import msgspec
 
-from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.calendar import Calendar
+from quorate.raft.entry import Entry
+
+
+class Calendar(NamedTuple):
+    """The dates of a cluster, as of one entry.
+
+    Attributes:
+        stored_offset_ms: the stored date minus cluster time. It only grows.
+        shift_ms: the shown date minus the stored one.
+        corrected_index: the index of the last entry that corrected the date; 0 if none did.
+    """
+
+    stored_offset_ms: int = 0
+    shift_ms: int = 0
+    corrected_index: int = 0
+
+    @property
+    def offset_ms(self) -> int:
+        """The shown date minus cluster time."""
+        return self.stored_offset_ms + self.shift_ms
+
+    def caught_up(self, entry: Entry, date_ms: int) -> "Calendar":
+        """Advances both dates after an outage, so that keys expire. They never go back."""
+        behind_ms = date_ms - entry.time_ms - self.offset_ms
+        if not date_ms or behind_ms <= 0:
+            return self
+        return self._replace(stored_offset_ms=self.stored_offset_ms + behind_ms)
+
+    def corrected(self, entry: Entry, date_ms: int) -> "Calendar":
+        """Sets the shown date as of an entry, and leaves the stored date unchanged."""
+        shift_ms = date_ms - entry.time_ms - self.stored_offset_ms
+        return Calendar(self.stored_offset_ms, shift_ms, entry.index)
+
+
+class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The data of an entry that sets the level.
+
+    Attributes:
+        level: the feature level from this entry on.
+        date_ms: the Unix time from which the cluster's date starts. Keys expire by that date.
+        draft: the number of the level's draft; `encode_level` stores that of this release.
+    """
+
+    level: int
+    date_ms: int
+    draft: int = 0
 
 
 class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -36,20 +90,6 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
         return Calendar(self.date_offset_ms, self.date_shift_ms, self.date_corrected_index)
 
 
-class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The data of an entry that sets the level.
-
-    Attributes:
-        level: the feature level from this entry on.
-        date_ms: the Unix time from which the cluster's date starts. Keys expire by that date.
-        draft: the number of the level's draft; `encode_level` stores that of this release.
-    """
-
-    level: int
-    date_ms: int
-    draft: int = 0
-
-
 class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A part of the replicated state in a snapshot.
 
@@ -66,19 +106,3 @@ class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     is_last: bool
     sessions: list[bytes]
     machine: list[bytes]
-
-
-class SnapshotWalk(msgspec.Struct):
-    """A snapshot being taken.
-
-    Attributes:
-        metadata: the last entry that the snapshot covers, and the members at that entry.
-        sections: the sections not taken yet.
-        bytes_taken: the size of the sections taken so far.
-        is_whole: whether the last part was taken.
-    """
-
-    metadata: SnapshotMetadata
-    sections: Iterator[bytes]
-    bytes_taken: int = 0
-    is_whole: bool = False

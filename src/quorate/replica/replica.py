@@ -24,22 +24,26 @@ from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.raft.messages import PeerMessage, ReplicaReport
-from quorate.raft.ready import ReceivedChunk
+from quorate.raft.ready import Ready, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.comparison.checksums import Window, checksum_of
-from quorate.replica.comparison.digester import ContentsHash, Digester
-from quorate.replica.comparison.rounds import REPEAT
+from quorate.replica.checksums import Window, checksum_of
+from quorate.replica.digester import ContentsHash, Digester
 from quorate.replica.jobs import Jobs
 from quorate.replica.outcomes import Report
 from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
-from quorate.replica.ready import ReplicaReady
 from quorate.replica.records import LevelChange
-from quorate.replica.replicated_state import QueryT, ReplicatedState, ResultT, encode_level
+from quorate.replica.replicated_state import (
+    QueryT,
+    ReplicatedState,
+    ResultT,
+    StateInUse,
+    encode_level,
+)
+from quorate.replica.rounds import REPEAT
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
-from quorate.replica.state_in_use import StateInUse
 from quorate.replica.submissions import Submissions
 from quorate.slices import SliceTimer
 from quorate.storage.snapshots import SnapshotPart, StoredSnapshot
@@ -59,6 +63,34 @@ FREEING_INTERVAL_US: Final = 5_000
 
 While clients write, the leader appends none of its own.
 """
+
+
+class ReplicaReady:
+    """Work for the driver; each list is in order.
+
+    Attributes:
+        messages: send these to other nodes immediately.
+        write: make this durable, then call `Replica.persisted`.
+        chunks_to_send: read these chunks of the local snapshot and send them; see `ChunkToSend`.
+        received_chunks: write these chunks of the leader's snapshot, then call
+            `Replica.chunk_written` for each.
+        snapshot_part: write this, then call `Replica.snapshot_written` or `snapshot_failed`.
+        restore_from: read the sections of this snapshot and pass them to `Replica.restore`, in
+            order.
+    """
+
+    def __init__(
+        self,
+        of_raft: Ready,
+        snapshot_part: SnapshotPart | None = None,
+        restore_from: SnapshotMetadata | None = None,
+    ) -> None:
+        self.messages = of_raft.messages
+        self.write = of_raft.write
+        self.chunks_to_send = of_raft.chunks
+        self.received_chunks = of_raft.received
+        self.snapshot_part = snapshot_part
+        self.restore_from = restore_from
 
 
 class Replica(Generic[QueryT, ResultT]):
@@ -381,7 +413,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.propose(encode_level(change), now, kind=EntryKind.LEVEL)
 
     def declare(self, declaration: bytes, now: int) -> bool:
-        """Proposes a version of the machine (`machines.versions`); returns whether it could."""
+        """Proposes a version of the machine (`VersionedMachine`); returns whether it could."""
         return self._raft.propose(declaration, now, kind=EntryKind.VERSION) is not None
 
     def begin_round(self, now: int, *, is_repeat: bool) -> None:

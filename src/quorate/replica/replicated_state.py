@@ -3,10 +3,14 @@
 A `ReplicatedState` depends only on the entries applied to it, and is the same on every node that
 has applied the same entries. It knows nothing of leaders, waiting clients, or the meaning of
 commands.
+
+A snapshot is restored section by section into a new state, while the old one keeps answering.
+Freeing millions of keys takes long too, so old states are freed a little in each turn. Data that
+commands have removed is freed more slowly, because all nodes do that at the same time.
 """
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, repeat
 from typing import Final, Generic, TypeVar
@@ -17,14 +21,17 @@ from quorate.codec.batch import BatchOperation, OperationResult, Submission, dec
 from quorate.codec.errors import DecodeError
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind, decode_date
-from quorate.replica.calendar import Calendar
-from quorate.replica.machines.new_history import NewHistory
-from quorate.replica.machines.state_machine import SECTION_BYTES, LeveledMachine, StateMachine
-from quorate.replica.machines.versions import declare
 from quorate.replica.reads import ReadsBeforeWrites
-from quorate.replica.records import LevelChange, SectionHead, StateSection
+from quorate.replica.records import Calendar, LevelChange, SectionHead, StateSection
 from quorate.replica.session import Session
 from quorate.replica.sessions import SessionTable
+from quorate.replica.state_machine import (
+    SECTION_BYTES,
+    LeveledMachine,
+    NewHistory,
+    StateMachine,
+    declare,
+)
 from quorate.wire.announcement import LEVELS, describe_rules
 
 QueryT = TypeVar("QueryT")
@@ -35,83 +42,11 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
 _level_decoder = msgspec.msgpack.Decoder(LevelChange)
 
+FREEING_PAUSE_US: Final = 20_000
+"""The pause between two steps of freeing removed data.
 
-def encode_level(change: LevelChange) -> bytes:
-    """Encodes the data of an entry that sets the level."""
-    return _encoder.encode((change.level, change.date_ms, *_stored_draft(change.level)))
-
-
-def _stored_draft(level: int) -> tuple[int, ...]:
-    draft = LEVELS.draft_of(level)
-    return (draft,) if draft else ()
-
-
-def decode_level(data: bytes) -> LevelChange:
-    """Decodes the data of an entry that sets the level."""
-    return _level_decoder.decode(data)
-
-
-def calendar_after(calendar: Calendar, entry: Entry, level: int) -> Calendar:
-    """Returns the calendar from the next entry on; `level` is in force before that entry."""
-    if entry.kind == EntryKind.LEVEL:
-        return calendar.caught_up(entry, decode_level(entry.data).date_ms)
-    if entry.kind == EntryKind.NO_OP and level >= Since.DATES:
-        return calendar.caught_up(entry, decode_date(entry.data))
-    if entry.kind == EntryKind.DATE and level >= Since.DATE_CORRECTION:
-        return calendar.corrected(entry, decode_date(entry.data))
-    return calendar
-
-
-def decode_section(section: bytes) -> StateSection:
-    """Decodes a section of a snapshot, or raises `DecodeError`."""
-    try:
-        return _decoder.decode(section)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise DecodeError(f"not a section of a replicated state: {error}") from error
-
-
-def _assemble(
-    head: tuple[int, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
-) -> Iterator[bytes]:
-    """Joins the sections of the two parts into sections of up to `SECTION_BYTES`.
-
-    A section is held back until the next one begins, so that the last one can be marked as such.
-    """
-    number, size = 1, 0
-    of_sessions: list[bytes] = []
-    of_machine: list[bytes] = []
-    tagged = chain(zip(repeat(of_sessions), sessions), zip(repeat(of_machine), machine))
-    for part, section in tagged:
-        if not section:
-            yield section
-            continue
-        if size > 0 and size + len(section) > SECTION_BYTES:
-            yield _encoder.encode((head, number, False, of_sessions, of_machine))
-            of_sessions.clear()
-            of_machine.clear()
-            number, size = number + 1, 0
-        part.append(section)
-        size += len(section)
-    yield _encoder.encode((head, number, True, of_sessions, of_machine))
-
-
-class UnknownLevelError(Exception):
-    """The data was written at a feature level that this release does not support."""
-
-
-def check_level(level: int, draft: int, *, latest: int) -> None:
-    """Raises `UnknownLevelError` unless a node with levels up to `latest` can use the data."""
-    if level > latest:
-        raise UnknownLevelError(
-            f"the cluster has level {level}, and this server knows none after {latest}: start it "
-            "with the release that its data was written with, or a later one"
-        )
-    if draft != LEVELS.draft_of(level):
-        raise UnknownLevelError(
-            f"the data has {describe_rules(level, draft)}, and this release knows "
-            f"{describe_rules(level, LEVELS.draft_of(level))}: use the release that wrote it. "
-            "`quorate export` of that release and `quorate import` move the keys to a new cluster"
-        )
+It allows about 30,000 keys a second. With shorter pauses, commands wait noticeably longer.
+"""
 
 
 class ReplicatedState(Generic[QueryT, ResultT]):
@@ -408,3 +343,157 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         if room_bytes is not None and self._level < Since.SESSION_MEMORY:
             self._sessions.end_abandoned(self._time_ms, room_bytes)
         return self._sessions.open_session(operation, index=index, time_ms=self._time_ms)
+
+
+class StateInUse(Generic[QueryT, ResultT]):
+    """The state that a node uses, the one that it restores, and old ones to be freed.
+
+    Args:
+        new_state: makes an empty state.
+
+    Attributes:
+        state: the state as of the last entry applied.
+        restored_bytes: how much of the snapshot being restored was read.
+    """
+
+    def __init__(self, new_state: Callable[[], ReplicatedState[QueryT, ResultT]]) -> None:
+        self._new_state = new_state
+        self.state = new_state()
+        self.restored_bytes = 0
+        self._restoring: ReplicatedState[QueryT, ResultT] | None = None
+        self._old: Iterator[None] | None = None
+        self._last_turn = 0
+        self._next_step_at = 0
+        self._has_removed = False
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether a snapshot is being restored."""
+        return self._restoring is not None
+
+    @property
+    def level(self) -> int:
+        """The level of the state, or of the one that replaces it."""
+        return max(self.state.level, self._restoring.level if self._restoring is not None else 1)
+
+    def begin_restoring(self, now: int) -> None:
+        """Starts to restore a snapshot, and drops any restore in progress."""
+        if self._restoring is not None:
+            self._drop(self._restoring, now)
+        self._restoring = self._new_state()
+        self.restored_bytes = 0
+
+    def restore(self, section: bytes, now: int) -> bool:
+        """Restores the next section; returns whether it was the last and the new state is in use.
+
+        Raises:
+            ValueError: the bytes are not the next section of a snapshot.
+        """
+        assert self._restoring is not None
+        self._restoring.restore(section)
+        self.restored_bytes += len(section)
+        if not self._restoring.is_restored:
+            return False
+        self._drop(self.state, now)
+        self.state, self._restoring = self._restoring, None
+        return True
+
+    def _drop(self, state: ReplicatedState[QueryT, ResultT], now: int) -> None:
+        self._old = chain(self._old or (), state.dismantle())
+        self._last_turn = now
+
+    def free_old(self, now: int) -> None:
+        """Takes one step in freeing old states and removed data."""
+        self._last_turn = now
+        if now >= self._next_step_at:
+            self._next_step_at = now + FREEING_PAUSE_US
+            self._has_removed = self.state.free()
+        if self._old is not None and next(self._old, self) is self:
+            self._old = None
+
+    def deadline(self) -> int | None:
+        """When to call `free_old` next; None if there is nothing to free."""
+        if self._old is not None:
+            return self._last_turn
+        return self._next_step_at if self._has_removed else None
+
+
+# ---------------------------------------------------------------------- levels and sections
+
+
+class UnknownLevelError(Exception):
+    """The data was written at a feature level that this release does not support."""
+
+
+def check_level(level: int, draft: int, *, latest: int) -> None:
+    """Raises `UnknownLevelError` unless a node with levels up to `latest` can use the data."""
+    if level > latest:
+        raise UnknownLevelError(
+            f"the cluster has level {level}, and this server knows none after {latest}: start it "
+            "with the release that its data was written with, or a later one"
+        )
+    if draft != LEVELS.draft_of(level):
+        raise UnknownLevelError(
+            f"the data has {describe_rules(level, draft)}, and this release knows "
+            f"{describe_rules(level, LEVELS.draft_of(level))}: use the release that wrote it. "
+            "`quorate export` of that release and `quorate import` move the keys to a new cluster"
+        )
+
+
+def encode_level(change: LevelChange) -> bytes:
+    """Encodes the data of an entry that sets the level."""
+    return _encoder.encode((change.level, change.date_ms, *_stored_draft(change.level)))
+
+
+def decode_level(data: bytes) -> LevelChange:
+    """Decodes the data of an entry that sets the level."""
+    return _level_decoder.decode(data)
+
+
+def _stored_draft(level: int) -> tuple[int, ...]:
+    draft = LEVELS.draft_of(level)
+    return (draft,) if draft else ()
+
+
+def calendar_after(calendar: Calendar, entry: Entry, level: int) -> Calendar:
+    """Returns the calendar from the next entry on; `level` is in force before that entry."""
+    if entry.kind == EntryKind.LEVEL:
+        return calendar.caught_up(entry, decode_level(entry.data).date_ms)
+    if entry.kind == EntryKind.NO_OP and level >= Since.DATES:
+        return calendar.caught_up(entry, decode_date(entry.data))
+    if entry.kind == EntryKind.DATE and level >= Since.DATE_CORRECTION:
+        return calendar.corrected(entry, decode_date(entry.data))
+    return calendar
+
+
+def decode_section(section: bytes) -> StateSection:
+    """Decodes a section of a snapshot, or raises `DecodeError`."""
+    try:
+        return _decoder.decode(section)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise DecodeError(f"not a section of a replicated state: {error}") from error
+
+
+def _assemble(
+    head: tuple[int, ...], sessions: Iterator[bytes], machine: Iterator[bytes]
+) -> Iterator[bytes]:
+    """Joins the sections of the two parts into sections of up to `SECTION_BYTES`.
+
+    A section is held back until the next one begins, so that the last one can be marked as such.
+    """
+    number, size = 1, 0
+    of_sessions: list[bytes] = []
+    of_machine: list[bytes] = []
+    tagged = chain(zip(repeat(of_sessions), sessions), zip(repeat(of_machine), machine))
+    for part, section in tagged:
+        if not section:
+            yield section
+            continue
+        if size > 0 and size + len(section) > SECTION_BYTES:
+            yield _encoder.encode((head, number, False, of_sessions, of_machine))
+            of_sessions.clear()
+            of_machine.clear()
+            number, size = number + 1, 0
+        part.append(section)
+        size += len(section)
+    yield _encoder.encode((head, number, True, of_sessions, of_machine))

@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from quorate.codec.batch import Outcome, Refusal
-from quorate.replica.machines.state_machine import SECTION_BYTES
 from quorate.replica.settings import SessionLimits
+from quorate.replica.state_machine import SECTION_BYTES
 
 SESSION_BYTES: Final = 32
 REPLY_BYTES: Final = 16

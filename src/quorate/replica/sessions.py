@@ -32,8 +32,6 @@ from quorate.codec.batch import (
 )
 from quorate.codec.crc32c import value as crc32c
 from quorate.codec.errors import DecodeError
-from quorate.replica.failures import MEMORY_RESERVE, ApplyError, Interceptor, Place
-from quorate.replica.machines.state_machine import SECTION_BYTES, LeveledMachine
 from quorate.replica.session import (
     FOLDED,
     REPLY_BYTES,
@@ -44,6 +42,14 @@ from quorate.replica.session import (
     SessionSection,
 )
 from quorate.replica.settings import SessionLimits
+from quorate.replica.state_machine import (
+    MEMORY_RESERVE,
+    SECTION_BYTES,
+    ApplyError,
+    Interceptor,
+    LeveledMachine,
+    Place,
+)
 from quorate.slices import pause_point
 
 FREED_PER_STEP: Final = 100

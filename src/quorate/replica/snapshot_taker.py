@@ -10,15 +10,24 @@ from typing import Final
 
 from quorate.raft.entry import Entry
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.machines.state_machine import SnapshotRefusedError
-from quorate.replica.records import SnapshotWalk
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.replica.state_machine import SnapshotRefusedError
 from quorate.storage.snapshots import SnapshotPart
 
 MAX_DELAY_US: Final = 10_000_000
 """Once long commands have delayed a snapshot this long, it gets a fifth of the time."""
 _HURRY_FACTOR: Final = 8
 """Parts are this many times larger while the log grows too fast."""
+
+
+class _Walk:
+    """A snapshot being taken, with the sections that are not taken yet."""
+
+    def __init__(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
+        self.metadata = metadata
+        self.sections = sections
+        self.bytes_taken = 0
+        self.is_whole = False
 
 
 class SnapshotTaker:
@@ -40,7 +49,7 @@ class SnapshotTaker:
         self._applied_steps = 0
         self._delay_us = 0
         self.priority_until = 0
-        self._walk: SnapshotWalk | None = None
+        self._walk: _Walk | None = None
         self._yields_to_digest = False
         self._is_part_pending = False
         self._not_before = 0
@@ -141,7 +150,7 @@ class SnapshotTaker:
         """
         self._is_wanted = False
         self._applied_bytes = self._applied_steps = self._delay_us = 0
-        self._walk = SnapshotWalk(metadata, sections)
+        self._walk = _Walk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
@@ -222,7 +231,7 @@ class SnapshotTaker:
         self._is_part_pending = True
         return part
 
-    def _next_section(self, walk: SnapshotWalk) -> bytes | None:
+    def _next_section(self, walk: _Walk) -> bytes | None:
         """Returns the next section; None after the last.
 
         After an error the walk would seem to be at its end, so it is dropped.

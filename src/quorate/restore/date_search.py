@@ -3,21 +3,25 @@
 An *offset* is Unix time minus cluster time. With correct clocks it never decreases, because cluster
 time can pause but cannot run fast. So if the cluster's offset at some entry exceeds the offset of
 any later clock reading, the cluster's Unix time was ahead at that entry.
+
+Of an archive, only some *segments* are read, each the log between two snapshots, and none is
+replayed. Without a correction the Unix times of a segment only grow, so the names of its snapshots
+show whether it contains the target. Each snapshot names the last correction before it, so all
+corrections are found with few reads.
 """
 
+from bisect import bisect_left
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from quorate.archive.clock_offset import ClockOffsets
-from quorate.archive.errors import NoSuchPointInTimeError
-from quorate.archive.names import format_date
+from quorate.archive.contents import ClockOffsets, DamageError, NoSuchPointInTimeError
+from quorate.archive.names import ArchivedSnapshot, format_date
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.calendar import Calendar
-from quorate.replica.records import SectionHead
+from quorate.replica.records import Calendar, SectionHead
 from quorate.replica.replicated_state import calendar_after, decode_level
-from quorate.restore.replay import LogPoint
+from quorate.restore.replay import ArchiveReader, LogPoint
 
 START = SectionHead(last_applied=0, last_applied_term=0, time_ms=0)
 """Stands for the state before the first entry."""
@@ -246,3 +250,76 @@ class DateSearch:
 def _describe_jump(crossing: _Crossing) -> str:
     assert crossing.after is not None
     return f"the date jumped from {crossing.before.position} to {crossing.after.position}"
+
+
+# ---------------------------------------------------------------------- in an archive
+
+
+class _UnreadableError(Exception):
+    def __init__(self, snapshot: ArchivedSnapshot) -> None:
+        self.snapshot = snapshot
+
+
+def search_archive(reader: ArchiveReader, date_ms: int) -> DateSearch:
+    """Returns a search that is ready to conclude."""
+    snapshots = reader.archive.snapshots()
+    while True:
+        try:
+            return _Scan(reader, snapshots).search(date_ms)
+        except _UnreadableError as error:  # the segments on both sides of it become one
+            snapshots.remove(error.snapshot)
+
+
+class _Scan:
+    """Segment `n` ends with `snapshots[n]`; the last one ends with the archive."""
+
+    def __init__(self, reader: ArchiveReader, snapshots: list[ArchivedSnapshot]) -> None:
+        self._reader = reader
+        self._snapshots = snapshots
+        self._heads = {-1: START}
+
+    def search(self, date_ms: int) -> DateSearch:
+        search, snapshots = DateSearch(date_ms), self._snapshots
+        segments = self._with_corrections() | {len(snapshots)}
+        for number, snapshot in enumerate(snapshots):
+            if (snapshots[number - 1].date_ms if number else 0) <= date_ms < snapshot.date_ms:
+                segments.add(number)
+        for number in sorted(segments):
+            if number - 1 not in segments:
+                search.begin_with(self._head(number - 1))
+            if number < len(snapshots):
+                self._add_log(search, until=snapshots[number].last)
+                search.add_snapshot(self._head(number))
+            else:
+                self._add_log(search, until=None)
+        return search
+
+    def _with_corrections(self) -> set[int]:
+        ends = [snapshot.last for snapshot in self._snapshots]
+        segments, number = set(), len(ends)
+        while index := self._head(number - 1).date_corrected_index:
+            number = min(number - 1, bisect_left(ends, index))
+            segments.add(number)
+        return segments
+
+    def _head(self, number: int) -> SectionHead:
+        if number not in self._heads:
+            snapshot = self._snapshots[number]
+            try:
+                head = self._reader.archive.snapshot_head(snapshot)
+            except DamageError as error:
+                raise _UnreadableError(snapshot) from error
+            if head.last_applied != snapshot.last:
+                raise _UnreadableError(snapshot)
+            self._heads[number] = head
+        return self._heads[number]
+
+    def _add_log(self, search: DateSearch, *, until: int | None) -> None:
+        reader = self._reader
+        stretch = reader.stretch(after=search.index, until=until)
+        last = stretch.reach if until is None else min(stretch.reach, until)
+        for contents in reader.read_intact([each for each in stretch.pieces if each.first <= last]):
+            reader.on_progress(f"looking for the date at index {search.index}")
+            for entry in contents.entries:
+                if entry.index == search.index + 1 <= last:
+                    search.add_entry(entry, contents.clock_offsets)

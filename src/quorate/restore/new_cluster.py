@@ -1,32 +1,67 @@
-"""Writes a replayed state as the data directory of a new cluster with one node.
+"""Writes the data directory of a new cluster with one node, in one of three ways.
 
-The new cluster has no sessions. That is not enough: a session's id is the index of the entry that
-opened it, and the old cluster continued past the restored index. If the new one continued from
-there too, it would give a client's old id to another client, and mistake the writes of one for
-retries of the other's. So its log begins at an index that no earlier cluster has reached: the Unix
-time in microseconds. No cluster commits a million entries a second.
+**From a replayed state** of the key/value table. The new cluster has no sessions. That is not
+enough: a session's id is the index of the entry that opened it, and the old cluster continued past
+the restored index. If the new one continued from there too, it would give a client's old id to
+another client, and mistake the writes of one for retries of the other's. So its log begins at an
+index that no earlier cluster has reached: the Unix time in microseconds. No cluster commits a
+million entries a second.
+
+**From a program's data**, which only that program can execute. The snapshot and the log are copied,
+and the copy becomes a new cluster as a survivor's directory does (`storage.disaster`). The old
+sessions stay until they expire. They belong to nodes, so no client can mistake one for its own.
+
+**Without the commands that cannot be applied.** A skipped command is answered with an error, and
+the machine never sees it. Its session keeps that reply, so its number is used, and a retry does not
+run. No log has to record that, because the new cluster begins with a snapshot of the result:
+
+1. `make_new_cluster` gives the directory a new identity, and appends the founding entry. After a
+   crash, a node fails at the same command as before, and the recovery can be repeated.
+2. The snapshot ends with the index of that entry, but with a later term. So as soon as it has its
+   final name, it replaces the whole log (`storage.restart`, rule 1), and no node of the new cluster
+   is ever sent a skipped command.
 """
 
+from collections.abc import Callable, Collection, Mapping
+from contextlib import closing
 from itertools import islice
 
+import msgspec
+
+from quorate.archive.contents import DamageError, reading
 from quorate.codec.origin import new_origin
+from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.protocol.predecessor import Predecessor
+from quorate.protocol.replies import ErrorReply
 from quorate.raft.configuration import Configuration, Member
+from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.records import SectionHead
+from quorate.replica.replicated_state import check_level, decode_section
+from quorate.replica.state_machine import Interceptor, NewHistory, Place
+from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import PointInTime
 from quorate.restore.replay import Replay
-from quorate.storage.disk import Disk
+from quorate.storage.disaster import make_new_cluster
+from quorate.storage.disk import Disk, Readable
 from quorate.storage.errors import IdentityError
 from quorate.storage.identity import Identity, has_identity, save_identity
 from quorate.storage.segments import segment_numbers
+from quorate.storage.snapshot_file import read_sections
 from quorate.storage.snapshots import SnapshotPart, Snapshots, named_snapshots
 from quorate.storage.users_file import save_users
 from quorate.storage.wal import WriteAheadLog
+from quorate.wire.announcement import LEVELS
 
 _MIN_INDEX_JUMP = 10**9
 """Covers a clock that is behind, and a cluster that was itself restored very recently."""
 _FIRST_TERM = 1
 _SECTIONS_PER_PART = 16
+
+_COPIED_AT_A_TIME_BYTES = 4 * 1024 * 1024
+_SKIPPED = encode_reply(
+    ErrorReply("ERR", "not executed: this command stopped the cluster, and was skipped")
+)
 
 
 def check_is_unused(disk: Disk) -> None:
@@ -102,3 +137,104 @@ def write_snapshot(disk: Disk, replay: Replay, configuration: Configuration) -> 
         snapshots.check(index)
     finally:
         snapshots.close()
+
+
+# ---------------------------------------------------------------------- a program's data
+
+
+def check_sections(snapshot: Readable, location: str) -> SectionHead:
+    """Reads a whole snapshot without decoding the machine's part; returns its head.
+
+    Raises:
+        DamageError: it is not what was written.
+        LaterReleaseError: this release cannot read it.
+    """
+    last = None
+    with reading(location):
+        for data in read_sections(snapshot, location):
+            last = decode_section(data)
+            check_level(last.head.level, last.head.draft, latest=LEVELS.highest)
+    if last is None or not last.is_last:
+        raise DamageError(f"{location} is damaged: the state in it ends too early")
+    return last.head
+
+
+def copy_into_new_cluster(
+    disk: Disk,
+    files: Mapping[str, Readable],
+    identity: Identity,
+    *,
+    cluster_id: str,
+    member: Member,
+    history: NewHistory,
+) -> None:
+    """Writes the directory of a new cluster, durably. After a crash, no node starts on a part.
+
+    Args:
+        disk: the directory; it has passed `check_is_unused`.
+        files: the snapshot and the segments of the log, by name.
+        identity: the identity of the node that wrote them.
+        cluster_id: the new cluster's id.
+        member: its only node.
+        history: has this machine's wall clock.
+    """
+    for name, file in files.items():
+        copy_file(file, disk, name)
+    if not segment_numbers(disk):
+        WriteAheadLog.create(disk)
+    disk.sync_directory()
+    save_identity(disk, msgspec.structs.replace(identity, node=member.id, is_outdated=True))
+    make_new_cluster(disk, cluster_id=cluster_id, member=member, data=history.encode())
+
+
+def copy_file(file: Readable, disk: Disk, name: str) -> None:
+    """Writes and syncs a new file. The caller syncs the directory."""
+    with closing(disk.create(name)) as new:
+        for offset in range(0, file.size, _COPIED_AT_A_TIME_BYTES):
+            new.write_at(offset, file.read_at(offset, _COPIED_AT_A_TIME_BYTES))
+        new.sync()
+
+
+# ---------------------------------------------------------------------- skipped commands
+
+
+def skipping(places: Collection[Place]) -> Interceptor:
+    """Returns an interceptor that executes all commands but these."""
+
+    def intercept(place: Place, command: bytes, apply: Callable[[bytes], bytes]) -> bytes:
+        return _SKIPPED if place in places else apply(command)
+
+    return intercept
+
+
+def is_made(data: NodeData, cluster_id: str) -> bool:
+    """Whether `make_cluster_without` has made this cluster, and no node has run since."""
+    foundation = data.identity.foundation
+    return (
+        data.cluster_id == cluster_id
+        and foundation is not None
+        and foundation.index == data.snapshot_index == data.last_index
+    )
+
+
+def make_cluster_without(
+    disk: Disk, places: Collection[Place], *, cluster_id: str, member: Member, data: bytes = b""
+) -> None:
+    """Like `make_new_cluster`, for a log in which exactly the commands at these places fail."""
+    foundation = make_new_cluster(disk, cluster_id=cluster_id, member=member, data=data).foundation
+    assert foundation is not None
+    replay = NodeData(disk).replay(
+        PointInTime(index=foundation.index - 1), skipping(frozenset(places))
+    )
+    state = replay.state
+    state.apply(
+        Entry(
+            index=foundation.index,
+            term=foundation.term + 1,
+            time_ms=state.time_ms,
+            kind=EntryKind.CONFIGURATION,
+            data=foundation.data,
+            configuration=foundation.configuration,
+        )
+    )
+    write_snapshot(disk, replay, foundation.configuration)

@@ -6,17 +6,16 @@ Read-only. A directory does not say how much of its log was committed, so all of
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 
-from quorate.archive.errors import DamageError, NoSuchPointInTimeError
+from quorate.archive.archive import read_head
+from quorate.archive.contents import DamageError, NoSuchPointInTimeError
 from quorate.archive.memory import load_memory
-from quorate.archive.snapshot_heads import read_head
 from quorate.codec.batch import Submission, decode_batch
 from quorate.codec.errors import DecodeError
 from quorate.raft.entry import EntryKind
 from quorate.raft.snapshot import LogStart
-from quorate.replica.calendar import Calendar
-from quorate.replica.failures import Interceptor, Place
-from quorate.replica.records import SectionHead
+from quorate.replica.records import Calendar, SectionHead
 from quorate.replica.replicated_state import calendar_after, decode_level
+from quorate.replica.state_machine import Interceptor, Place
 from quorate.restore.date_search import DateSearch
 from quorate.restore.points_in_time import LATEST, PointInTime, advice_on_unix_time
 from quorate.restore.replay import LogPoint, Replay

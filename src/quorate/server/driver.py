@@ -23,7 +23,7 @@ from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.raft.server_state import ServerState
-from quorate.replica.ready import ReplicaReady
+from quorate.replica.replica import ReplicaReady
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.batching import Batcher, Postponer
 from quorate.server.clients.clients import Clients

@@ -17,11 +17,11 @@ from multiprocessing.connection import Connection
 from typing import NamedTuple, TypeVar
 
 from quorate.archive.object_store import ArchiveError
-from quorate.replica.failures import ApplyError, Place
+from quorate.replica.state_machine import ApplyError, Place
+from quorate.restore.new_cluster import skipping
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
 from quorate.restore.replay import Replay
-from quorate.restore.skipping import skipping
 from quorate.storage.errors import StorageError
 
 ResultT = TypeVar("ResultT")

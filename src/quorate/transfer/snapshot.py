@@ -12,12 +12,12 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from quorate.kv.commands.dumps.stream_items import entry_items, items_after_entries
-from quorate.kv.data.clock import shifted
+from quorate.kv.data.deadlines import shifted
 from quorate.kv.data.keyspace import Keyspace
+from quorate.kv.data.script_records import Library, SavedScript
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.scripts import Library, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream

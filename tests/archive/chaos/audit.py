@@ -11,10 +11,8 @@ from quorate.archive.archive import find_archive
 from quorate.archive.names import format_date
 from quorate.client.clerk.blocking import Clerk
 from quorate.kv.data.tokens import MAX_LEAST_TOKEN
-from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
-from quorate.restore.verification import verify_archive
+from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time, verify_archive
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.files.local_file import LocalFile
 from quorate.runtime.stores.location import open_store
 

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.cli.backups.sources import open_source, replay_source
-from quorate.restore.points_in_time import PointInTime
-from quorate.restore.verification import verify_archive
+from quorate.restore.points_in_time import PointInTime, verify_archive
 
 
 @pytest.fixture(params=["format-1"])

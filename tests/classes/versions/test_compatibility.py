@@ -8,7 +8,7 @@ from tests.classes.versions.releases import first_release, second_release
 
 from quorate.classes.replicated import definition_of
 from quorate.classes.versions.compatibility import check_declaration, own_version
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 SOURCE = """
     from dataclasses import dataclass, field

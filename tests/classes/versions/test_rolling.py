@@ -10,7 +10,7 @@ from quorate import command
 from quorate.classes.errors import VersionNotInForceError
 from quorate.embedded.services import class_service, machine_service
 from quorate.node.cluster.versions import REJOIN_WAIT_US
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 FIRST, SECOND_RELEASE, THIRD = first_release(), second_release(), third_release()
 

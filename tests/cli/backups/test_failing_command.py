@@ -17,10 +17,9 @@ from quorate.cli.backups.recover_skip import recover_without
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
 from quorate.raft.configuration import Member, NodeId
-from quorate.replica.failures import Place
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.state_machine import NewHistory, Place
+from quorate.restore.new_cluster import is_made
 from quorate.restore.node_data import NodeData
-from quorate.restore.skipping import is_made
 from quorate.runtime.files.disk import DirectoryDisk
 
 NEW_CLUSTER = ("--cluster-id=new", "--client=127.0.0.1:1", "--peer=127.0.0.1:2")

@@ -15,7 +15,7 @@ from tests.restore.stopped_nodes import ORDERED, log_of, store_log, writes
 from tests.support.running import error_of
 
 from quorate.raft.configuration import Member
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.state_machine import NewHistory
 from quorate.restore.new_cluster import write_new_cluster
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST

@@ -5,7 +5,7 @@ from tests.kv.server import Server
 from quorate.client.core.errors import ClerkError, error_of
 from quorate.client.core.feeds import commands
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReplyParser
 from quorate.wire.resp_reply import encode_reply

@@ -8,7 +8,7 @@ from quorate.client.core.clerk.transactions import TransactionRun
 from quorate.client.core.coordination import scripts
 from quorate.client.core.coordination.keeper import LeaseKeeper
 from quorate.client.core.feeds.reader import FeedReader
-from quorate.kv.data.feeds.streams import FeedStreams
+from quorate.kv.data.feeds import FeedStreams
 from quorate.kv.data.tokens import Tokens
 
 

@@ -1,7 +1,7 @@
 """Planted bugs of transactions."""
 
 from quorate.kv import transactions
-from quorate.kv.read_executor import ReadExecutor
+from quorate.kv.reads import ReadExecutor
 from quorate.kv.table.context import Context
 from quorate.kv.write_executor import WriteExecutor
 from quorate.node.requests.read_queue import ReadQueue

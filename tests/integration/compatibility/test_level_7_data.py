@@ -17,8 +17,7 @@ from tests.support.eventually import eventually
 
 from quorate import Clerk, LockTimeoutError
 from quorate.cli.backups.sources import open_source, replay_source
-from quorate.restore.points_in_time import PointInTime
-from quorate.restore.verification import verify_archive
+from quorate.restore.points_in_time import PointInTime, verify_archive
 from quorate.wire.announcement import LEVELS
 
 

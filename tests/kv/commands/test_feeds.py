@@ -5,10 +5,10 @@ from tests.kv.server import Server
 
 from quorate.kv.data.events.records import KeyChanged
 from quorate.kv.data.events.stream import KeyInterest
-from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
+from quorate.kv.data.feed_definition import MAX_FEED_VALUE_BYTES, MAX_FEEDS_PER_KEY
 from quorate.kv.data.keyspace import FREED_PER_MS
 from quorate.kv.data.reserve import reserve_bytes
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import OK, ErrorReply
 

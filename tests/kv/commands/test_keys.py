@@ -9,7 +9,7 @@ from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.glob import glob_matches
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.protocol.replies import ErrorReply
 

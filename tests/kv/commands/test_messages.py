@@ -7,7 +7,7 @@ from tests.kv.server import Server
 
 from quorate.kv.acl.user_changes import SetUser
 from quorate.kv.data.events.records import Published, SubscribersCounted
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.kv.glob import glob_matches
 from quorate.protocol.replies import OK, ErrorReply

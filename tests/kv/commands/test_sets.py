@@ -6,7 +6,7 @@ import pytest
 from tests.kv.server import Server
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 
 
 def names(*bounds):

@@ -4,8 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.data.clock import NEVER
-from quorate.kv.data.deadlines import Deadlines, key_of
+from quorate.kv.data.deadlines import NEVER, Deadlines, key_of
 
 times = st.integers(1, 20) | st.integers(1, NEVER - 1)
 

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.kv.data.feeds.feed import Feed
-from quorate.kv.data.feeds.table import FeedTable
+from quorate.kv.data.feed_definition import Feed
+from quorate.kv.data.feeds import FeedTable
 
 names = st.text("ab", max_size=4).map(str.encode)
 

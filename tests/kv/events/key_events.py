@@ -1,7 +1,7 @@
 """Subscribes to the key-space events of a state machine."""
 
 from quorate.kv.data.events.records import Published
-from quorate.kv.data.events.subscriber_counts import PATTERN
+from quorate.kv.data.events.subscribers import PATTERN
 from quorate.kv.formats.subscriptions import CountSubscribers
 
 

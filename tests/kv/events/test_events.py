@@ -18,7 +18,7 @@ from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 
 LOGGING = "redis.log(redis.LOG_DEBUG, 'dropped') redis.log(redis.LOG_NOTICE, 'kept') "
 FIRST_EVENTS = [UsersChanged(FIRST_USERS), SettingsChanged(ClusterSettings())]

@@ -6,7 +6,7 @@ At level 7 it was 2 s: a script that trimmed 60,000 old jobs was undone, and so 
 import pytest
 from tests.kv.server import Server
 
-from quorate.kv.data.overruns import LEAST_PERIOD_MS, MAX_SHORT_RETRIES, SHORTEST_WORK_MS
+from quorate.kv.data.script_records import LEAST_PERIOD_MS, MAX_SHORT_RETRIES, SHORTEST_WORK_MS
 from quorate.kv.table.settings import shown_settings
 from quorate.kv.work import DEFAULT_MAX_WORK_MS, SHORT_WORK_MS, STEPS_PER_MS, TOO_MUCH_WORK
 from quorate.protocol.replies import OK

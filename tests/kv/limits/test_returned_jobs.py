@@ -9,8 +9,7 @@ import pytest
 from tests.kv.limits.test_full_cluster import MIB, OOM, record, size, takes_lock
 from tests.kv.server import Server
 
-from quorate.kv.data.reserve import reserve_bytes
-from quorate.kv.data.taken_jobs import TakenJobs
+from quorate.kv.data.reserve import TakenJobs, reserve_bytes
 
 POP_DUE = """
 local job = redis.call('ZRANGEBYSCORE', 'schedule', '-inf', 9, 'LIMIT', 0, 1)[1]

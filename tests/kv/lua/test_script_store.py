@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from quorate.kv.data.script_records import Function, Library, SavedScript
 from quorate.kv.data.script_store import MAX_SCRIPTS_BYTES, ScriptStore
-from quorate.kv.data.types.scripts import Function, Library, SavedScript
 
 SOURCES = [bytes(MAX_SCRIPTS_BYTES // 5), b"return 1"]
 

@@ -4,8 +4,7 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 from tests.node.cluster import SECOND
 
-from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, PutBack
-from quorate.kv.formats.entries import encode_request
+from quorate.kv.formats.entries import MAX_PUT_BACK_ELEMENTS, PutBack, encode_request
 from quorate.kv.table.demand import Side
 from quorate.node.connections.input import MAX_INPUT_BYTES
 from quorate.raft.messages import Forward

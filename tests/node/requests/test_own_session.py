@@ -25,7 +25,7 @@ from quorate.codec.batch import (
     encode_batch,
 )
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.auth.logins import Logins
 from quorate.node.gateway import Gateway

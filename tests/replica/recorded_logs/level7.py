@@ -26,12 +26,13 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.commands.families import DATA_FAMILIES
 from quorate.kv.data.settings import EvictionPolicy
-from quorate.kv.formats.blocking_writes import Attempt, PutBack
 from quorate.kv.formats.entries import (
+    Attempt,
     ChangeSettings,
     LoggedCommand,
     MarkReads,
     ProposeMaxMemory,
+    PutBack,
     SetMaxMemory,
     Shrink,
     Watched,
@@ -44,10 +45,10 @@ from quorate.kv.table.access import CATEGORIES
 from quorate.kv.table.demand import Side
 from quorate.kv.table.settings import CLUSTER_SETTINGS
 from quorate.raft.entry import EntryKind, encode_date
-from quorate.replica.machines.new_history import NewHistory
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, encode_level
 from quorate.replica.sessions import SessionTable
+from quorate.replica.state_machine import NewHistory
 
 ALL = [command for _, command in sorted(COMMANDS.items()) if command.level <= 7]
 NEW = [command for command in ALL if command.level == 7]

@@ -5,9 +5,9 @@ import hashlib
 import msgspec
 
 from quorate.kv.data.events.records import Attempted, Published
-from quorate.kv.formats.contents import KeyspaceHash
+from quorate.kv.formats.section import KeyspaceHash
 from quorate.raft.entry import EntryKind
-from quorate.replica.comparison.digester import digest_in_steps
+from quorate.replica.digester import digest_in_steps
 
 
 def take_outputs(state, entry):

@@ -38,7 +38,7 @@ from quorate.classes.values.records import (
     defaults_of,
     record_kind_of,
 )
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 _NUMBERS: dict[object, tuple[type, ...]] = {float: (float, int), complex: (complex, float, int)}
 _WRAPPERS = (Annotated, Required, NotRequired, typing.Final)

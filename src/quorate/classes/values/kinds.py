@@ -21,7 +21,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from quorate.classes.errors import UnstorableError
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 ATOMS = frozenset({type(None), bool, int, float, str, bytes})
 """The types that MessagePack keeps. Their subclasses are not atoms."""

@@ -17,7 +17,7 @@ import msgspec
 from quorate.classes.errors import UnstorableError
 from quorate.classes.values.annotations import Annotation
 from quorate.classes.values.kinds import Recipe, TakenApart, ValueKind, type_name
-from quorate.replica.machines.versions import IncompatibleClassError
+from quorate.replica.state_machine import IncompatibleClassError
 
 Default = Callable[[], Any] | None
 """Makes the default of a field; None if it has none."""

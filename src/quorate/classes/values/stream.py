@@ -28,7 +28,7 @@ import msgspec
 from quorate.classes.errors import UnstorableError
 from quorate.classes.values.catalog import TypeCatalog
 from quorate.classes.values.kinds import ATOMS, LONG_ATOM, Recipe, ValueKind, ValueShape, type_name
-from quorate.replica.machines.state_machine import SECTION_BYTES
+from quorate.replica.state_machine import SECTION_BYTES
 
 _OPEN, _CLOSE, _SHAPE, _AGAIN = -1, -2, -3, -4
 _FIRST_SHAPES = {("tuple",): 0, ("list",): 1, ("dict",): 2}

@@ -11,7 +11,7 @@ from functools import partial
 
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.versions.declaration import Declaration, declaration_of, decode_declaration
-from quorate.replica.machines.versions import IncompatibleClassError, OwnVersion
+from quorate.replica.state_machine import IncompatibleClassError, OwnVersion
 from quorate.wire.announcement import MachineVersion
 
 _FINGERPRINT_BYTES = 16

@@ -8,7 +8,7 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure, recover_command
 from quorate.cli.common.parameters import Seconds
-from quorate.replica.failures import Place
+from quorate.replica.state_machine import Place
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
 from quorate.restore.replay import Replay

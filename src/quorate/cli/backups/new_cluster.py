@@ -18,7 +18,7 @@ from quorate.kv.data.tokens import MAX_LEAST_TOKEN
 from quorate.protocol.addresses import is_loopback
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import Member
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.state_machine import NewHistory
 from quorate.storage.disk import Disk
 from quorate.storage.identity import load_identity
 from quorate.storage.users_file import load_users

@@ -10,9 +10,9 @@ from quorate.cli.common.formatting import format_bytes
 from quorate.cli.common.progress_line import print_warning
 from quorate.protocol.levels import Since
 from quorate.raft.snapshot import LogStart
+from quorate.restore.new_cluster import check_sections
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
-from quorate.restore.program_data import check_sections
 from quorate.restore.replay import LogPoint
 from quorate.storage.disk import Readable
 from quorate.storage.identity import Identity

@@ -21,8 +21,7 @@ from quorate.cli.common.formatting import print_plain_table
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.cli.common.progress_line import print_warning
 from quorate.raft.configuration import Configuration, Member, NodeId
-from quorate.replica.failures import Place
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.state_machine import NewHistory, Place
 from quorate.restore.node_data import NodeData
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data

@@ -15,12 +15,10 @@ from quorate.admin.failed_command import GUIDE, describe_failure, recover_comman
 from quorate.cli.backups.failure_search import find_failures
 from quorate.cli.backups.sources import check_has_keys
 from quorate.raft.configuration import Member
-from quorate.replica.failures import ApplyError, Place
-from quorate.replica.machines.new_history import NewHistory
+from quorate.replica.state_machine import ApplyError, NewHistory, Place
+from quorate.restore.new_cluster import copy_file, is_made, make_cluster_without
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST
-from quorate.restore.program_data import copy_file
-from quorate.restore.skipping import is_made, make_cluster_without
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DiskFullError
 

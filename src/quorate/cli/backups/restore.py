@@ -30,10 +30,9 @@ from quorate.cli.backups.sources import (
 from quorate.cli.common.interruption import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.raft.configuration import Member, NodeId
-from quorate.replica.machines.new_history import NewHistory
-from quorate.restore.new_cluster import check_is_unused, write_new_cluster
+from quorate.replica.state_machine import NewHistory
+from quorate.restore.new_cluster import check_is_unused, copy_into_new_cluster, write_new_cluster
 from quorate.restore.points_in_time import PointInTime
-from quorate.restore.program_data import copy_into_new_cluster
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import packed_files
 from quorate.runtime.files.disk import DirectoryDisk

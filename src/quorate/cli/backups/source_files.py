@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.archive.errors import reading
+from quorate.archive.contents import reading
 from quorate.archive.names import LABEL
 from quorate.cli.backups.buckets import BucketObject
 from quorate.runtime.files.data_directory import (

@@ -12,7 +12,7 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.failed_command import GUIDE, describe_failure
 from quorate.archive.archive import find_archive
-from quorate.archive.errors import DamageError, NoArchiveError, NoSuchPointInTimeError
+from quorate.archive.contents import DamageError, NoArchiveError, NoSuchPointInTimeError
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.buckets import BucketObject, is_bucket, open_patient_store
 from quorate.cli.backups.source_files import STANDARD_INPUT, Unpacker, is_named_like_backup
@@ -21,11 +21,10 @@ from quorate.cli.common.progress_line import ProgressLine, print_warning
 from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
-from quorate.replica.failures import ApplyError
+from quorate.replica.state_machine import ApplyError
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST, PointInTime, replay_to_point_in_time
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.background import map_ahead
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import (

@@ -25,10 +25,8 @@ from quorate.cli.backups.sources import (
 )
 from quorate.cli.common.formatting import format_bytes
 from quorate.restore.node_data import NodeData
-from quorate.restore.points_in_time import LATEST, PointInTime
-from quorate.restore.reader import ArchiveReader
-from quorate.restore.replay import Replay
-from quorate.restore.verification import Findings, verify_archive
+from quorate.restore.points_in_time import LATEST, Findings, PointInTime, verify_archive
+from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.clock import wall_clock_ms
 
 _MADE_UP_FOR = "a file is damaged; other files hold the same data"

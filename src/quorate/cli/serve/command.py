@@ -34,10 +34,9 @@ from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.lua.self_check import LuaDiffersError
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
-from quorate.replica.failures import ApplyError
-from quorate.replica.machines.versions import IncompatibleClassError
 from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.replica.state_machine import ApplyError, IncompatibleClassError
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
 from quorate.server.config import DEFAULT_PERIOD_S, ServerConfig, ServerEnvironment, StartError
 from quorate.server.ports.listening import CannotListenError

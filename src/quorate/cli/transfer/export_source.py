@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from quorate.admin.errors import CommandFailure
-from quorate.archive.errors import reading
-from quorate.archive.snapshot_heads import read_head
+from quorate.archive.archive import read_head
+from quorate.archive.contents import reading
 from quorate.cli.backups.download import download_backup
 from quorate.cli.backups.sources import (
     BackupSource,

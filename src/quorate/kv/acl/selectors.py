@@ -11,6 +11,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
+from quorate.kv.glob import Matcher, compile_pattern
 from quorate.kv.table.access import (
     CATEGORIES,
     CHANNEL_NAME,
@@ -20,7 +21,6 @@ from quorate.kv.table.access import (
     READ_ALL,
     WRITE,
 )
-from quorate.kv.table.key_patterns import Matcher, compile_pattern
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
 _SYNTAX = "Syntax error"

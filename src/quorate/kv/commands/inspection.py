@@ -115,8 +115,8 @@ def idletime(context: Context, key: bytes) -> Reply:
 @_OBJECT.define("FREQ <key>", "Return how often a key was used of late.", is_listed=False)
 def freq(context: Context, key: bytes) -> Reply:
     keyspace = context.keyspace
-    if keyspace.settings.eviction_policy.counts_uses and context.database.get(key) is not None:
-        return keyspace.marks.get(crc32(key))
+    if keyspace.settings.eviction_policy.is_lfu and context.database.get(key) is not None:
+        return keyspace.use_counters.get(crc32(key))
     return idletime(context, key)
 
 

@@ -22,10 +22,9 @@ from quorate.kv.commands.strings.basic import (
 )
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.notifier import EventClass
-from quorate.kv.data.feeds.streams import APPEND_STEPS
-from quorate.kv.data.hashed_dict import BUCKET_KEYS
+from quorate.kv.data.feeds import APPEND_STEPS
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, in_order
 from quorate.kv.data.keyspace import DATABASES
-from quorate.kv.data.ranks import in_order
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.streams.stream import Stream

@@ -1,7 +1,7 @@
 """`PUBLISH` and `PUBSUB`. Both count the subscribers of all nodes; `node.messages` delivers."""
 
 from quorate.kv.commands.name_filter import NameFilter
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.parts import sorted_in_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

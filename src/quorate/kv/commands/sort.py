@@ -18,9 +18,8 @@ from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
-from quorate.kv.data.values import wrong_type
+from quorate.kv.data.values import copy_string, frozen, wrong_type
 from quorate.kv.errors import RefusedError
-from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.parts import release, sorted_in_parts
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns

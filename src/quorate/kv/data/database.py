@@ -3,6 +3,9 @@
 A key whose deadline has passed is gone for every command at once. Its memory is freed later, some
 keys with each entry of the log (`free_expired`). That is part of the replicated state: every node
 frees the same keys with the same entry, so all of them have the same keys in the same order.
+
+A snapshot reads the keys through a `DatabaseWalk` while commands go on. So `prepare_change` has to
+precede each change in place: it lets the walk and the journal keep the old value.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -11,18 +14,19 @@ from itertools import chain, islice
 from typing import Final
 from weakref import ReferenceType, ref
 
-from quorate.kv.data.clock import Clock
-from quorate.kv.data.database_walk import DatabaseWalk
-from quorate.kv.data.deadlines import Deadlines, key_of
+from mypy_extensions import mypyc_attr
+
+from quorate.kv.data.deadlines import Clock, Deadlines, key_of
 from quorate.kv.data.events.notifier import EventClass, Notifier
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
+from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict, Walk
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
-from quorate.kv.data.ledger import Ledger
 from quorate.kv.data.packing import (
     KEY_BYTES,
     Expiring,
     Kept,
+    Ledger,
+    Packed,
     Stored,
     moved,
     pack,
@@ -30,10 +34,17 @@ from quorate.kv.data.packing import (
     unpack,
     with_deadline,
 )
-from quorate.kv.data.types.collection import Collection
+from quorate.kv.data.types.collection import Collection, Parts
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.values import CHANGE_SHIFT, Growing, LastChanges, Leftovers, String, Value
-from quorate.kv.long_strings import copy_string
+from quorate.kv.data.values import (
+    CHANGE_SHIFT,
+    Growing,
+    LastChanges,
+    Leftovers,
+    String,
+    Value,
+    copy_string,
+)
 from quorate.moving import Mover
 from quorate.slices import pause_point
 
@@ -52,6 +63,9 @@ _MAX_COPIED_MEMBERS: Final = 32_768
 
 MAX_SCANNED_BYTES = 1024 * 1024
 """A scan ends with the key that reaches this, because other commands wait meanwhile."""
+
+_Item = tuple[bytes, "String | Packed | Parts", int]
+"""A key, its value, and when it expires; 0 if it does not. A collection is walked over."""
 
 
 class Database:
@@ -246,7 +260,7 @@ class Database:
             if key in self._values:
                 self._records().add_removal(key, self.changes)
             else:
-                self._records().add_place(key, self.changes)
+                self._records().add_slot(key, self.changes)
         self._note_index(key)
         old = self._values.pop(key)
         if old is None:
@@ -648,7 +662,7 @@ class Database:
 
     # ------------------------------------------------------------------ snapshots
 
-    def walk(self) -> DatabaseWalk:
+    def walk(self) -> "DatabaseWalk":
         """Returns the content as of now, as an iterator, while this object changes."""
         self._walks += 1
         walk = DatabaseWalk(self._values.walk())
@@ -674,3 +688,45 @@ class Database:
 def _collection_in(stored: Stored | None) -> Collection | None:
     value = stored.value if type(stored) is Expiring else stored
     return value if isinstance(value, Collection) else None
+
+
+@mypyc_attr(native_class=False)  # for weak references
+class DatabaseWalk:
+    """The keys of a database as they were when the walk began, in order; an iterator over lists."""
+
+    def __init__(self, keys: Walk[Stored]) -> None:
+        self._keys = keys
+        self._kept: dict[int, tuple[Collection, Parts]] = {}  # by its id
+        # Only ids, so that the values can be freed. The walk keeps its own values alive until it
+        # reaches them, so none of those can get one of these ids.
+        self._excluded: set[int] = set()
+
+    def keep(self, key: bytes, value: Value) -> None:
+        """Keeps a value that is about to change, if the walk has not reached its key yet."""
+        if not isinstance(value, Collection) or value.is_small or self._keys.has_passed(key):
+            return
+        if id(value) not in self._kept and id(value) not in self._excluded:
+            self._kept[id(value)] = value, value.walk()
+
+    def exclude(self, value: Value) -> None:
+        """Notes that a value is new or gets another key, under which it is no part of the walk.
+
+        If it had an old key, the walk has kept it under that key or has passed the key. Strings and
+        packed values need no note, because they are never kept.
+        """
+        if isinstance(value, Collection) and not value.is_small:
+            self._excluded.add(id(value))
+
+    def __iter__(self) -> Iterator[list[_Item]]:
+        return self
+
+    def __next__(self) -> list[_Item]:
+        items: list[_Item] = []
+        for key, stored in next(self._keys).items():
+            value, deadline_ms = with_deadline(stored)
+            if not isinstance(value, Collection):
+                items.append((key, value, deadline_ms))
+            else:
+                kept = self._kept.pop(id(value), None)
+                items.append((key, value.walk() if kept is None else kept[1], deadline_ms))
+        return items

@@ -1,8 +1,8 @@
 """A dict whose order follows from its keys alone, with snapshots that walk while it changes.
 
-Keys are grouped in *buckets* by the first bits of a fixed hash (extendible hashing). A bucket that
-grows beyond `BUCKET_KEYS` is split in two, and a directory leads from the first bits to the bucket.
-So:
+Keys are grouped in *buckets* by the first bits of a fixed hash (extendible hashing). These bits
+choose a *slot* of a directory, which leads to the bucket. A bucket that grows beyond `BUCKET_KEYS`
+is split in two. So:
 
 * The order is the same on every node, whatever was set and removed before, and after a restore.
   A position in it is a number that stays valid while keys come and go: the cursor of `SCAN`.
@@ -15,7 +15,9 @@ The hash is not cryptographic: keys can be crafted that all fall into one bucket
 like one dict.
 """
 
-from collections.abc import Callable, Iterator
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Final, Generic, Self, TypeVar
 from weakref import ReferenceType, ref
@@ -23,7 +25,6 @@ from zlib import crc32
 
 from mypy_extensions import mypyc_attr
 
-from quorate.kv.data.ranks import Ranks, in_order
 from quorate.kv.parts import PART_STRING_BYTES, length_of_few
 from quorate.moving import Mover
 from quorate.slices import pause_point
@@ -49,19 +50,6 @@ _REMEMBERED_KEY_BYTES: Final = 256
 """A longer key is not remembered, because that could keep its memory in use."""
 
 ValueT = TypeVar("ValueT")
-
-
-def _hash_after_pause(key: bytes) -> int:
-    pause_point()
-    return crc32(key)
-
-
-def moved_dict(
-    old: dict[bytes, ValueT], mover: Mover, moved: Callable[[ValueT], ValueT]
-) -> dict[bytes, ValueT]:
-    """Returns a dict with copies of keys and values in the same order; see `HashedDict.move`."""
-    mover.keep(old)
-    return dict(zip(map(mover.string, old), map(moved, old.values()), strict=True))
 
 
 class HashedDict(Generic[ValueT]):
@@ -91,12 +79,12 @@ class HashedDict(Generic[ValueT]):
     def __init__(self, first: dict[bytes, ValueT] | None = None) -> None:
         # Plain dicts: the garbage collector does not look at those that hold only bytes.
         self._directory: list[dict[bytes, ValueT]] = [first or {}]
-        self._depths = [0]  # by place in the directory, how many bits a bucket shares
-        self._shift = _HASH_BITS  # from a hash to its place
-        self._deepest = 1  # how many buckets have one place
+        self._depths = [0]  # by slot in the directory, how many bits a bucket shares
+        self._shift = _HASH_BITS  # from a hash to its slot
+        self._deepest = 1  # how many buckets have one slot
         self._length = len(self._directory[0])
         self._walk: ReferenceType[Walk[ValueT]] | None = None
-        self._ranks: Ranks | None = None  # from the first call of `key_at` on
+        self._ranks: _Ranks | None = None  # from the first call of `key_at` on
         self._last_key: bytes | None = None
         self._last_hash = 0
         self._last_value: ValueT | None = None
@@ -106,10 +94,10 @@ class HashedDict(Generic[ValueT]):
         """Returns an independent copy."""
         copy = type(self)()
         copy._directory = []  # noqa: SLF001 - of this class
-        while (place := len(copy._directory)) < len(self._directory):  # noqa: SLF001
+        while (slot := len(copy._directory)) < len(self._directory):  # noqa: SLF001
             pause_point()
-            _, places = self._span(place)
-            copy._directory += [self._directory[place].copy()] * places  # noqa: SLF001
+            _, slots = self._span(slot)
+            copy._directory += [self._directory[slot].copy()] * slots  # noqa: SLF001
         copy._depths = self._depths.copy()  # noqa: SLF001
         copy._shift, copy._deepest = self._shift, self._deepest  # noqa: SLF001
         copy._length = self._length  # noqa: SLF001
@@ -158,18 +146,18 @@ class HashedDict(Generic[ValueT]):
         old, key_hash = self.get(key), self._last_hash
         if old is value:  # such as a collection that has changed in place
             return old
-        place = key_hash >> self._shift
-        bucket = self._directory[place]
+        slot = key_hash >> self._shift
+        bucket = self._directory[slot]
         if self._walk is not None:
-            self._copy_for_walk(place)
+            self._copy_for_walk(slot)
         bucket[key] = self._last_value = value
         if old is None:
             self._length += 1
             self.key_bytes += len(key)
             if self._ranks is not None:
-                self._ranks.add(self._leaf(place), key_hash, key)
-            if len(bucket) > BUCKET_KEYS and self._depths[place] < _MAX_DEPTH:
-                self._split(place)
+                self._ranks.add(self._leaf(slot), key_hash, key)
+            if len(bucket) > BUCKET_KEYS and self._depths[slot] < _MAX_DEPTH:
+                self._split(slot)
         return old
 
     def pop(self, key: bytes) -> ValueT | None:
@@ -177,75 +165,75 @@ class HashedDict(Generic[ValueT]):
         value, key_hash = self.get(key), self._last_hash
         if value is None:
             return None
-        place = key_hash >> self._shift
-        bucket = self._directory[place]
+        slot = key_hash >> self._shift
+        bucket = self._directory[slot]
         if self._walk is not None:
-            self._copy_for_walk(place)
+            self._copy_for_walk(slot)
         self._length -= 1
         self.key_bytes -= len(key)
         if self._ranks is not None:
-            self._ranks.remove(self._leaf(place), key_hash, key)
+            self._ranks.remove(self._leaf(slot), key_hash, key)
         del bucket[key]
         self._last_value = None
         if len(bucket) <= MERGED_KEYS and len(bucket) % _POPS_PER_MERGE == 0:
-            self._merge(place)
+            self._merge(slot)
         return value
 
-    def _span(self, place: int) -> tuple[int, int]:
-        """Returns the first place of the bucket that has this one, and how many it has."""
-        places = 1 << (_HASH_BITS - self._shift - self._depths[place])
-        return place & -places, places
+    def _span(self, slot: int) -> tuple[int, int]:
+        """Returns the first slot of the bucket that has this one, and how many it has."""
+        slots = 1 << (_HASH_BITS - self._shift - self._depths[slot])
+        return slot & -slots, slots
 
-    def _leaf(self, place: int) -> int:
-        """Returns the node in `Ranks` of the bucket that has this place."""
+    def _leaf(self, slot: int) -> int:
+        """Returns the node in `_Ranks` of the bucket that has this slot."""
         bits = _HASH_BITS - self._shift
-        return (1 << bits | place) >> (bits - self._depths[place])
+        return (1 << bits | slot) >> (bits - self._depths[slot])
 
     def _put(self, bucket: dict[bytes, ValueT], depth: int, first: int) -> None:
-        """Enters a bucket in the directory, from its first place on."""
-        places = 1 << (_HASH_BITS - self._shift - depth)
-        self._directory[first : first + places] = [bucket] * places
-        self._depths[first : first + places] = [depth] * places
-        if places == 1:
+        """Enters a bucket in the directory, from its first slot on."""
+        slots = 1 << (_HASH_BITS - self._shift - depth)
+        self._directory[first : first + slots] = [bucket] * slots
+        self._depths[first : first + slots] = [depth] * slots
+        if slots == 1:
             self._deepest += 1
 
-    def _split(self, place: int) -> None:
-        if self._depths[place] == _HASH_BITS - self._shift:
+    def _split(self, slot: int) -> None:
+        if self._depths[slot] == _HASH_BITS - self._shift:
             self._directory = [each for each in self._directory for _ in (0, 1)]
             self._depths = [each for each in self._depths for _ in (0, 1)]
             self._shift -= 1
             self._deepest = 0
-            place *= 2
-        first, places = self._span(place)
-        depth = self._depths[place] + 1
+            slot *= 2
+        first, slots = self._span(slot)
+        depth = self._depths[slot] + 1
         halves: tuple[dict[bytes, ValueT], dict[bytes, ValueT]] = ({}, {})
         shift, hash_of = _HASH_BITS - depth, self._bucket_hash
-        for key, value in self._directory[place].items():
+        for key, value in self._directory[slot].items():
             halves[hash_of(key) >> shift & 1][key] = value
         if self._ranks is not None:
-            self._ranks.split(self._leaf(place), len(halves[0]), len(halves[1]))
+            self._ranks.split(self._leaf(slot), len(halves[0]), len(halves[1]))
         self._put(halves[0], depth, first)
-        self._put(halves[1], depth, first + places // 2)
+        self._put(halves[1], depth, first + slots // 2)
 
-    def _merge(self, place: int) -> None:
+    def _merge(self, slot: int) -> None:
         """Makes a bucket and its other half one, as long as both have few keys."""
-        while (depth := self._depths[place]) > 0:
-            first, places = self._span(place)
-            other = first ^ places
-            bucket, half = self._directory[place], self._directory[other]
+        while (depth := self._depths[slot]) > 0:
+            first, slots = self._span(slot)
+            other = first ^ slots
+            bucket, half = self._directory[slot], self._directory[other]
             if self._depths[other] != depth or len(bucket) + len(half) > MERGED_KEYS:
                 return
             if self._walk is not None:
                 self._copy_for_walk(other)
             if self._ranks is not None:
-                self._ranks.drop(self._leaf(place))
+                self._ranks.drop(self._leaf(slot))
                 self._ranks.drop(self._leaf(other))
-            if places == 1:
+            if slots == 1:
                 self._deepest -= 2
-            place = min(first, other)
-            self._put(bucket | half, depth - 1, place)
+            slot = min(first, other)
+            self._put(bucket | half, depth - 1, slot)
             while self._deepest == 0:
-                place //= 2
+                slot //= 2
                 self._halve_directory()
 
     def _halve_directory(self) -> None:
@@ -256,12 +244,12 @@ class HashedDict(Generic[ValueT]):
 
     def buckets(self) -> Iterator[dict[bytes, ValueT]]:
         """Yields the buckets, with pause points between them; nothing may change meanwhile."""
-        place = 0
-        while place < len(self._directory):
-            if place:
+        slot = 0
+        while slot < len(self._directory):
+            if slot:
                 pause_point()
-            yield self._directory[place]
-            place += self._span(place)[1]
+            yield self._directory[slot]
+            slot += self._span(slot)[1]
 
     # ------------------------------------------------------------------ in order
 
@@ -272,12 +260,12 @@ class HashedDict(Generic[ValueT]):
         """
         hash_of = self._bucket_hash
         while start < end:
-            place = start >> self._shift
-            bucket = self._directory[place]
+            slot = start >> self._shift
+            bucket = self._directory[slot]
             hashes = [(hash_of(key), key) for key in bucket]
             for key_hash, key in sorted([item for item in hashes if start <= item[0] < end]):
                 yield key_hash, key, bucket[key]
-            start = sum(self._span(place)) << self._shift
+            start = sum(self._span(slot)) << self._shift
             pause_point()
 
     def ordered_keys(self) -> list[bytes]:
@@ -292,14 +280,14 @@ class HashedDict(Generic[ValueT]):
         ranks = self._ranks
         if ranks is None:
             leaves: dict[int, int] = {}
-            place = 0
+            slot = 0
             for bucket in self.buckets():
-                leaves[self._leaf(place)] = len(bucket)
-                place += self._span(place)[1]
-            ranks = self._ranks = Ranks(leaves)
+                leaves[self._leaf(slot)] = len(bucket)
+                slot += self._span(slot)[1]
+            ranks = self._ranks = _Ranks(leaves)
         leaf, within = ranks.find(rank)
-        places = len(self._directory)
-        first = (leaf << (places.bit_length() - leaf.bit_length())) - places
+        slots = len(self._directory)
+        first = (leaf << (slots.bit_length() - leaf.bit_length())) - slots
         return ranks.order(leaf, self._directory[first], self._bucket_hash)[within]
 
     def choose(self, below: Callable[[int], int]) -> bytes:
@@ -311,15 +299,15 @@ class HashedDict(Generic[ValueT]):
             below: returns a random number that is less than its argument.
         """
         assert self._length > 0
-        # In a region of the order there are 16 to 32 keys. One of 100 places of the region is
+        # In a region of the order there are 16 to 32 keys. One of 100 slots of the region is
         # drawn, until there is a key in it: so a key is not preferred for having few neighbours.
         region_bits = max(0, (self._length // 16).bit_length() - 1)
         width = _HASH_BITS - region_bits
-        places = 100 if region_bits else self._length
+        slots = 100 if region_bits else self._length
         while True:
             start = below(1 << region_bits) << width
             region = self.items(start, start + (1 << width))
-            chosen = next(islice(region, below(places), None), None)
+            chosen = next(islice(region, below(slots), None), None)
             if chosen is not None:
                 return chosen[1]
 
@@ -376,10 +364,10 @@ class HashedDict(Generic[ValueT]):
         """
         position = 0
         while position < END:
-            first, places = self._span(position >> self._shift)
-            position = (first + places) << self._shift
+            first, slots = self._span(position >> self._shift)
+            position = (first + slots) << self._shift
             bucket = moved_dict(self._directory[first], mover, moved)
-            self._directory[first : first + places] = [bucket] * places
+            self._directory[first : first + slots] = [bucket] * slots
             self._forget_last()
             if self._ranks is not None:
                 mover.keep(self._ranks.take_order(self._leaf(first)))
@@ -398,19 +386,19 @@ class HashedDict(Generic[ValueT]):
         self._walk = ref(walk)
         return walk
 
-    def _copy_for_walk(self, place: int) -> None:
+    def _copy_for_walk(self, slot: int) -> None:
         """Gives a bucket that is about to change to the walk, unless the walk has passed it."""
         walk = None if self._walk is None else self._walk()
         if walk is None:
             self._walk = None
             return
-        first, _ = self._span(place)
-        walk.keep(first << self._shift, self._depths[place], self._directory[place])
+        first, _ = self._span(slot)
+        walk.keep(first << self._shift, self._depths[slot], self._directory[slot])
 
     def bucket_at(self, position: int) -> tuple[int, dict[bytes, ValueT]]:
         """Returns a copy of the bucket that begins at a position, and how many bits it shares."""
-        place = position >> self._shift
-        return self._depths[place], self._directory[place].copy()
+        slot = position >> self._shift
+        return self._depths[slot], self._directory[slot].copy()
 
 
 @mypyc_attr(native_class=False)  # for weak references
@@ -441,3 +429,116 @@ class Walk(Generic[ValueT]):
         depth, content = self._of.bucket_at(self._position) if copy is None else copy
         self._position += 1 << (_HASH_BITS - depth)
         return content
+
+
+class _Ranks:
+    """Finds the key that has a given number of keys before it: its *rank*.
+
+    The buckets are the leaves of a binary tree over the bits of the hash. Node 1 is the root, and
+    node n has the children 2n and 2n + 1. Each node counts the keys below it, and a bucket is
+    sorted when it is first needed. All of this is a cache: ranks follow from the keys alone.
+
+    Args:
+        leaves: the number of keys in each bucket, by its node, from left to right.
+    """
+
+    def __init__(self, leaves: dict[int, int]) -> None:
+        self._orders: dict[int, tuple[array[int], list[bytes]]] = {}  # hashes and keys
+        self._counts = counts = leaves.copy()
+        for leaf in leaves:
+            pause_point()
+            node = leaf
+            while node > 1 and node & 1:  # a right child completes its parent
+                counts[node >> 1] = counts[node - 1] + counts[node]
+                node >>= 1
+
+    def find(self, rank: int) -> tuple[int, int]:
+        """Returns the leaf that has a rank, and the rank within that leaf."""
+        node, counts = 1, self._counts
+        while (left := counts.get(2 * node)) is not None:
+            node *= 2
+            if rank >= left:
+                rank -= left
+                node += 1
+        return node, rank
+
+    def order(
+        self, leaf: int, bucket: Collection[bytes], hash_of: Callable[[bytes], int]
+    ) -> list[bytes]:
+        """Returns the keys of a leaf in order; read-only."""
+        order = self._orders.get(leaf)
+        if order is None:
+            hashes, keys = _hashes_and_keys(bucket, hash_of)
+            order = self._orders[leaf] = array("I", hashes), keys
+        return order[1]
+
+    def take_order(self, leaf: int) -> object:
+        """Removes and returns what holds the keys of a leaf, if it was sorted."""
+        return self._orders.pop(leaf, None)
+
+    def add(self, leaf: int, key_hash: int, key: bytes) -> None:
+        """Counts a new key."""
+        self._count(leaf, 1)
+        if (order := self._orders.get(leaf)) is not None:
+            hashes, keys = order
+            position = _position(hashes, keys, key_hash, key)
+            hashes.insert(position, key_hash)
+            keys.insert(position, key)
+
+    def remove(self, leaf: int, key_hash: int, key: bytes) -> None:
+        """Stops counting a key."""
+        self._count(leaf, -1)
+        if (order := self._orders.get(leaf)) is not None:
+            hashes, keys = order
+            position = _position(hashes, keys, key_hash, key)
+            del hashes[position]
+            del keys[position]
+
+    def _count(self, node: int, change: int) -> None:
+        counts = self._counts
+        while node:
+            counts[node] += change
+            node >>= 1
+
+    def split(self, leaf: int, left: int, right: int) -> None:
+        """Gives a leaf two children with these numbers of keys."""
+        self._orders.pop(leaf, None)
+        self._counts[2 * leaf], self._counts[2 * leaf + 1] = left, right
+
+    def drop(self, leaf: int) -> None:
+        """Removes a leaf. A node becomes a leaf when both of its children are removed."""
+        self._orders.pop(leaf, None)
+        self._counts.pop(leaf, None)
+
+
+def in_order(keys: Collection[bytes], hash_of: Callable[[bytes], int] = crc32) -> list[bytes]:
+    """Returns distinct keys in the order of their hashes, and then of their bytes."""
+    return _hashes_and_keys(keys, hash_of)[1]
+
+
+def _hashes_and_keys(
+    keys: Collection[bytes], hash_of: Callable[[bytes], int]
+) -> tuple[list[int], list[bytes]]:
+    by_hash = dict(zip(map(hash_of, keys), keys, strict=True))
+    if len(by_hash) < len(keys):
+        ordered = sorted(sorted(keys), key=hash_of)
+        return [*map(hash_of, ordered)], ordered
+    hashes = sorted(by_hash)
+    return hashes, [*map(by_hash.__getitem__, hashes)]
+
+
+def _position(hashes: "array[int]", keys: list[bytes], key_hash: int, key: bytes) -> int:
+    return bisect_left(keys, key, bisect_left(hashes, key_hash), bisect_right(hashes, key_hash))
+
+
+def _hash_after_pause(key: bytes) -> int:
+    pause_point()
+    return crc32(key)
+
+
+def moved_dict(
+    old: dict[bytes, ValueT], mover: Mover, moved: Callable[[ValueT], ValueT]
+) -> dict[bytes, ValueT]:
+    """Returns a dict with copies of keys and values in the same order; see `HashedDict.move`."""
+    mover.keep(old)
+    return dict(zip(map(mover.string, old), map(moved, old.values()), strict=True))

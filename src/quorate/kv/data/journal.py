@@ -183,13 +183,13 @@ class KeyRecords:
         self._values = values
         self._changes = changes
         self._indices = changes.of_some
-        self._places: dict[int, int | None] = {}
+        self._old_indices: dict[int, int | None] = {}
 
     def add(self, key: bytes, changes: LastChanges) -> None:
         """Records what a key holds, before it changes."""
         if key in self.stored:
             return
-        self.add_place(key, changes)
+        self.add_slot(key, changes)
         stored = self._values.get(key)
         size = RECORD_BYTES + len(key)
         if stored is not None:
@@ -208,12 +208,12 @@ class KeyRecords:
         self.stored[key] = stored
         self._journal.kept_bytes += size
 
-    def add_place(self, key: bytes, changes: LastChanges) -> None:
+    def add_slot(self, key: bytes, changes: LastChanges) -> None:
         """Records only the index that `changes` has for the slot of a key."""
-        place = self._values.hash_of(key) >> CHANGE_SHIFT
+        slot = self._values.hash_of(key) >> CHANGE_SHIFT
         # Undo drops the `LastChanges` of a later swap as a whole.
         if changes is self._changes:
-            self._places.setdefault(place, self._indices.get(place))
+            self._old_indices.setdefault(slot, self._indices.get(slot))
 
     def add_removal(self, key: bytes, changes: LastChanges) -> None:
         """Records that the value of a key is about to leave it."""
@@ -255,11 +255,11 @@ class KeyRecords:
     def restore_changes(self) -> None:
         """Restores the old indices of the recorded slots."""
         indices = self._indices
-        for place, index in self._places.items():
+        for slot, index in self._old_indices.items():
             if index is None:
-                del indices[place]
+                del indices[slot]
             else:
-                indices[place] = index
+                indices[slot] = index
 
     def free(self) -> None:
         """Frees all but a few records, with pause points."""

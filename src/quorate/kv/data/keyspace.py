@@ -1,25 +1,26 @@
-"""All databases of a node."""
+"""All databases of a node, with what they share: settings, limits on memory, undo and freeing.
+
+The limits are judged by computed memory (`packing`), which is equal on all nodes. A script or
+transaction runs inside a *recording* (`journal`), so that it can be undone when it meets one.
+"""
 
 from collections import deque
 from typing import Final
 
-from quorate.kv.data.clock import NEVER, Clock
 from quorate.kv.data.database import Database
+from quorate.kv.data.deadlines import NEVER, Clock
 from quorate.kv.data.events.notifier import Notifier
-from quorate.kv.data.events.publisher import Publisher
 from quorate.kv.data.events.records import SettingsChanged
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.events.subscriber_counts import SubscriberCounts
-from quorate.kv.data.feeds.streams import ALL_DATABASES, FeedStreams
-from quorate.kv.data.feeds.table import NO_FEEDS, FeedTable
+from quorate.kv.data.events.subscribers import Publisher, SubscriberCounts
+from quorate.kv.data.feeds import ALL_DATABASES, NO_FEEDS, FeedStreams, FeedTable
 from quorate.kv.data.journal import Journal
-from quorate.kv.data.key_counts import KeyCounts
-from quorate.kv.data.ledger import Ledger
-from quorate.kv.data.marks import Marks
+from quorate.kv.data.packing import Ledger
 from quorate.kv.data.reserve import Reserve, reserve_bytes
 from quorate.kv.data.script_store import ScriptStore
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.tokens import Tokens
+from quorate.kv.data.use_counters import UseCounters
 from quorate.kv.data.values import LastChanges
 from quorate.kv.errors import NoRoomError, RefusedError, TooManyChangesError, TooManyMessagesError
 from quorate.kv.work import STEPS_PER_MS
@@ -55,19 +56,6 @@ _LEAST_REPLY_OF_SMALL_NODES_BYTES: Final = 5 * 1024 * 1024
 no such element. A follower holds at least five copies of a reply."""
 
 
-def databases_at(level: int) -> int:
-    """Returns how many databases there are at a level."""
-    return 1 if level < Since.DATABASES else DATABASES
-
-
-def _max_reply_bytes(settings: ClusterSettings) -> int:
-    if not settings.max_memory:
-        return LARGEST_VALUE_BYTES
-    is_fitted = settings.is_max_memory_proposed and settings.is_max_memory_fitted
-    least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
-    return min(LARGEST_VALUE_BYTES, max(least, settings.max_memory // 4))
-
-
 class Keyspace:
     """The databases.
 
@@ -93,7 +81,7 @@ class Keyspace:
         max_reply_bytes: from level 7 on, the limit on a reply that an entry makes, inside a script
             too; read-only.
         evicts: a copy of that property of the settings; read-only.
-        marks: what decides which keys are evicted.
+        use_counters: what decides which keys are evicted.
         tolerated_bytes: not 0 during a write for which keys can be evicted. The data may then have
             this size, and is not full.
         has_reserve: whether the rules of `Since.RESERVE` hold; read-only.
@@ -112,8 +100,8 @@ class Keyspace:
         self.ceiling_ms = DEFAULT_SETTINGS.ceiling_ms
         self.max_reply_bytes = _max_reply_bytes(DEFAULT_SETTINGS)
         self.counts = KeyCounts()
-        self.evicts = self._marks_reads = False
-        self.marks = Marks(DEFAULT_SETTINGS.eviction_policy, DATABASES)
+        self.evicts = self._counts_reads = False
+        self.use_counters = UseCounters(DEFAULT_SETTINGS.eviction_policy, DATABASES)
         self.tolerated_bytes = self.refused_bytes = self.admitted_size = 0
         self.has_reserve = self._drops_events = False
         self.reserve = Reserve()
@@ -148,9 +136,9 @@ class Keyspace:
         if settings != self.settings:
             policy = settings.eviction_policy
             if policy is not self.settings.eviction_policy or not settings.evicts:
-                self.marks = Marks(policy, DATABASES)
+                self.use_counters = UseCounters(policy, DATABASES)
             self.evicts = settings.evicts
-            self._marks_reads = settings.evicts and policy.has_marks
+            self._counts_reads = settings.evicts and policy.has_counters
             self.settings = settings
             self.max_memory, self.max_work_ms = settings.max_memory, settings.max_work_ms
             self.ceiling_ms = settings.ceiling_ms
@@ -201,8 +189,8 @@ class Keyspace:
 
     @property
     def reports_reads(self) -> bool:
-        """Whether reads have to raise marks: the policy has them, and the limit is near."""
-        return self._marks_reads and self._ledger.size * 10 > self.max_memory * 9
+        """Whether reads have to raise counters: the policy has them, and the limit is near."""
+        return self._counts_reads and self._ledger.size * 10 > self.max_memory * 9
 
     @property
     def greatest_size(self) -> int:
@@ -431,3 +419,41 @@ class Keyspace:
                 return
             pause_point()
         self._most_bytes = ledger.size + self._journal.kept_bytes + MAX_EXCESS_BYTES
+
+
+class KeyCounts:
+    """What has happened to keys on one node, for `INFO` and the metrics; not replicated.
+
+    The counters belong to the node, so they go on when a snapshot replaces the machine.
+
+    Attributes:
+        hits: the keys that clients' reads have found.
+        misses: the keys that clients' reads have not found.
+        expired: the expired keys that were freed.
+        evicted: the keys that were evicted.
+        purges: the calls of `MEMORY PURGE` that the process has yet to act on.
+    """
+
+    def __init__(self) -> None:
+        self.hits = 0
+        self.misses = 0
+        self.expired = 0
+        self.evicted = 0
+        self.purges = 0
+
+    def reset(self) -> None:
+        """Sets the statistics to 0."""
+        self.hits = self.misses = self.expired = self.evicted = 0
+
+
+def databases_at(level: int) -> int:
+    """Returns how many databases there are at a level."""
+    return 1 if level < Since.DATABASES else DATABASES
+
+
+def _max_reply_bytes(settings: ClusterSettings) -> int:
+    if not settings.max_memory:
+        return LARGEST_VALUE_BYTES
+    is_fitted = settings.is_max_memory_proposed and settings.is_max_memory_fitted
+    least = _LEAST_REPLY_OF_SMALL_NODES_BYTES if is_fitted else _LEAST_REPLY_BYTES
+    return min(LARGEST_VALUE_BYTES, max(least, settings.max_memory // 4))

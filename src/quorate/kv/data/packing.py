@@ -5,13 +5,14 @@ level 5 fixes them. `python -m benchmarks.collection_memory` compares them with 
 """
 
 import gc
+from collections import deque
 from typing import Final, TypeAlias, final
 
 import msgspec
 from mypy_extensions import mypyc_attr
 
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.values import Growing, Value
+from quorate.kv.data.values import Growing, Leftovers, Value
 from quorate.moving import LONGEST_MOVED_BYTES, Mover
 
 KEY_BYTES: Final = 120
@@ -22,6 +23,8 @@ _COLLECTION_BYTES: Final = 500
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder().decode
+
+_WAITING_VALUES: Final = 64
 
 
 @final
@@ -123,6 +126,9 @@ def _moved_value(mover: Mover, kept: Kept) -> Kept:
     return kept
 
 
+# ---------------------------------------------------------------------- computed memory
+
+
 def size_of(key: bytes, stored: Stored) -> int:
     """Returns the computed memory of a key and its value, in bytes."""
     if type(stored) is bytes:
@@ -136,3 +142,30 @@ def size_of(key: bytes, stored: Stored) -> int:
         + len(key)
         + (stored.counted_bytes if isinstance(stored, Collection) else len(stored))
     )
+
+
+class Ledger:
+    """The computed memory of all databases, and the removed values that wait to be freed.
+
+    Attributes:
+        size: the computed memory of all keys, in bytes.
+        waiting_bytes: the memory of removed values and databases; no part of the replicated state.
+        removed: large values that are freed in steps, each with its size.
+    """
+
+    def __init__(self) -> None:
+        self.size = 0
+        self.waiting_bytes = 0
+        self.removed: deque[tuple[Collection | Leftovers, int]] = deque()
+
+    def free_later(self, value: Collection | Leftovers, size: int) -> None:
+        self.removed.append((value, size))
+        self.waiting_bytes += size
+
+    def free(self, count: int) -> None:
+        """Frees about `count` members of removed values."""
+        removed = self.removed
+        # More steps while many values wait: else commands could remove them faster than this.
+        for _ in range(1 + max(0, min(len(removed) - _WAITING_VALUES, _WAITING_VALUES))):
+            if removed and not removed[0][0].free(count):
+                self.waiting_bytes -= removed.popleft()[1]

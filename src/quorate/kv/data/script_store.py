@@ -10,8 +10,14 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.kv.data.overruns import Overruns
-from quorate.kv.data.types.scripts import Function, Library, Overrun, SavedScript, ScriptFigures
+from quorate.kv.data.script_records import (
+    Function,
+    Library,
+    Overrun,
+    Overruns,
+    SavedScript,
+    ScriptFigures,
+)
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_6, LEVEL_7, LEVEL_8
 from quorate.kv.lua.sandbox import Sandbox

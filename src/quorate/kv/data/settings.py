@@ -29,12 +29,12 @@ class EvictionPolicy(Enum):
         return self.value.startswith("volatile")
 
     @property
-    def has_marks(self) -> bool:
+    def has_counters(self) -> bool:
         """Whether uses of a key protect the key."""
         return self.value.endswith(("lru", "lfu"))
 
     @property
-    def counts_uses(self) -> bool:
+    def is_lfu(self) -> bool:
         return self.value.endswith("lfu")
 
 

@@ -1,5 +1,10 @@
-"""What a key can hold, the forms in which a database stores it, and when keys last changed."""
+"""What a key can hold, how long strings are copied, and when keys last changed.
 
+A long string is made in parts, with pause points between them and without a second copy.
+"""
+
+from collections.abc import Iterable
+from io import BytesIO
 from typing import Final, TypeAlias, final
 
 import msgspec
@@ -7,11 +12,14 @@ import msgspec
 from quorate.kv.data.hashed_dict import LAST_TAKEN
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.errors import RefusedError
-from quorate.kv.long_strings import copy_string
 from quorate.slices import pause_point
 
 _PART_BYTES = 2 * 1024 * 1024
 _UNNOTICED_BYTES = 16 * 1024
+
+_COPIED_AT_ONCE: Final = 1024 * 1024
+CHANGE_SHIFT: Final = 20
+"""Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
 
 
 @final
@@ -102,8 +110,27 @@ def wrong_type() -> RefusedError:
     return RefusedError(text, code="WRONGTYPE")
 
 
-CHANGE_SHIFT: Final = 20
-"""Leaves 12 bits of a hash: few keys that change share a slot with a watched key."""
+def joined(parts: Iterable[bytes | memoryview], length: int) -> bytes:
+    """Returns the parts as one string, filled up with zeros to this length."""
+    string = BytesIO(bytes(length))  # it writes into this string, and returns it in the end
+    for part in parts:
+        string.write(part)
+        pause_point()
+    return string.getvalue()
+
+
+def copy_string(value: bytes | bytearray, start: int = 0, stop: int | None = None) -> bytes:
+    """Returns `value[start:stop]` in memory of its own."""
+    view = memoryview(value)[start:stop]
+    if len(view) <= _COPIED_AT_ONCE:
+        return bytes(view)
+    starts = range(0, len(view), _COPIED_AT_ONCE)
+    return joined([view[at : at + _COPIED_AT_ONCE] for at in starts], len(view))
+
+
+def frozen(value: bytes | bytearray) -> bytes:
+    """Returns a string as bytes; a copy only if it can change."""
+    return value if isinstance(value, bytes) else copy_string(value)
 
 
 class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -119,4 +146,4 @@ class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
     def copy(self) -> "LastChanges":
         """Returns the changes as of now, without changes at level 1, which has no indices."""
-        return LastChanges(self.of_all, {place: at for place, at in self.of_some.items() if at > 0})
+        return LastChanges(self.of_all, {slot: at for slot, at in self.of_some.items() if at > 0})

@@ -11,6 +11,7 @@ import msgspec
 
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.argument_decoding import decode_arguments
+from quorate.kv.table.demand import Side
 from quorate.protocol.replies import (
     NULL_ARRAY,
     OK,
@@ -26,6 +27,16 @@ from quorate.slices import in_parts, pause_point
 OK_REPLY = b"\xc0"
 """The encoding of `OK`, by far the most frequent reply."""
 
+LONG_WRITE_BYTES = 64 * 1024
+"""A longer write is decoded in parts."""
+_CALLS_PER_PAUSE = 256
+MAX_MARKED_READS = 10_000
+MAX_PUT_BACK_ELEMENTS: Final = 1_000
+"""One `PutBack` has no more, so that it needs no pause and stays below any ceiling on work."""
+
+
+_Unsigned = Annotated[int, msgspec.Meta(ge=0)]
+
 
 @final
 class LoggedCommand(
@@ -39,7 +50,7 @@ class LoggedCommand(
         arguments: name of the command in capitals, and arguments.
     """
 
-    database: Annotated[int, msgspec.Meta(ge=0)]
+    database: _Unsigned
     user: str
     arguments: list[bytes]
 
@@ -47,7 +58,7 @@ class LoggedCommand(
 class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
     """A long `LoggedCommand`, with its arguments still encoded."""
 
-    database: Annotated[int, msgspec.Meta(ge=0)]
+    database: _Unsigned
     user: str
     encoded_arguments: msgspec.Raw
 
@@ -62,9 +73,9 @@ class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         existed: whether the key existed then.
     """
 
-    database: Annotated[int, msgspec.Meta(ge=0)]
+    database: _Unsigned
     key: bytes
-    index: Annotated[int, msgspec.Meta(ge=0)]
+    index: _Unsigned
     existed: bool
 
 
@@ -82,7 +93,7 @@ class LoggedTransaction(
 
     user: str
     watched: list[Watched]
-    calls: list[tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]]
+    calls: list[tuple[_Unsigned, list[bytes]]]
 
 
 class LongTransaction(
@@ -105,15 +116,11 @@ class LongTransaction(
                     yield database, decode_arguments(arguments)
 
 
-LONG_WRITE_BYTES = 64 * 1024
-"""A longer write is decoded in parts."""
-_CALLS_PER_PAUSE = 256
-_decode_long_call = msgspec.msgpack.Decoder(
-    tuple[Annotated[int, msgspec.Meta(ge=0)], msgspec.Raw]
-).decode
-_decode_call = msgspec.msgpack.Decoder(
-    tuple[Annotated[int, msgspec.Meta(ge=0)], list[bytes]]
-).decode
+_decode_long_call = msgspec.msgpack.Decoder(tuple[_Unsigned, msgspec.Raw]).decode
+_decode_call = msgspec.msgpack.Decoder(tuple[_Unsigned, list[bytes]]).decode
+
+
+# ---------------------------------------------------------------------- settings and eviction
 
 
 class SetMaxMemory(
@@ -122,7 +129,7 @@ class SetMaxMemory(
     """`CONFIG SET maxmemory`, from level 5 on. From level 7 on nodes send `ChangeSettings`."""
 
     user: str
-    size: Annotated[int, msgspec.Meta(ge=0)]
+    size: _Unsigned
 
 
 class ChangeSettings(
@@ -152,13 +159,11 @@ class ProposeMaxMemory(
         is_fitted: whether it follows from the memory of the voters, and not from an option.
     """
 
-    size: Annotated[int, msgspec.Meta(ge=0)]
+    size: _Unsigned
     is_fitted: bool = True
 
 
 SettingsChange = SetMaxMemory | ChangeSettings | ProposeMaxMemory
-
-MAX_MARKED_READS = 10_000
 
 
 class MarkReads(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=16):
@@ -178,6 +183,52 @@ class Shrink(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 
 
 Upkeep = MarkReads | Shrink
+
+
+# ---------------------------------------------------------------------- blocking, from level 7 on
+
+
+@final
+class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=30):
+    """A blocking command, executed without waiting and reported to every node as `Attempted`.
+
+    Attributes:
+        turn: names the node that made the attempt. It has no effect on the data.
+        database: its number.
+        user: the id of the sender.
+        arguments: name of the command in capitals, and arguments.
+        deadline_ms: it is refused in an entry with a later stored date; 0 for no limit.
+    """
+
+    turn: int
+    database: _Unsigned
+    user: str
+    arguments: list[bytes]
+    deadline_ms: int = 0
+
+
+class PutBack(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=31):
+    """Returns popped elements to their key. It needs no permission, and ignores `maxmemory`.
+
+    Attributes:
+        database: its number.
+        key: the list or sorted set.
+        side: where they were taken.
+        elements: in the order in which they are pushed.
+        scores: for a sorted set, the score of each element.
+    """
+
+    database: _Unsigned
+    key: bytes
+    side: Side
+    elements: Annotated[list[bytes], msgspec.Meta(min_length=1, max_length=MAX_PUT_BACK_ELEMENTS)]
+    scores: list[float]
+
+
+BlockingWrite = Attempt | PutBack
+
+
+# ---------------------------------------------------------------------- replies
 
 
 class Failure(

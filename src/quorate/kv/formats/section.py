@@ -1,21 +1,29 @@
-"""The format of one section of a snapshot of a keyspace, from level 2 on."""
+"""A section of a snapshot of a keyspace, from level 2 on: its format, and a hash of its contents.
 
+That hash is equal for equal contents. But the order of keys, and of the members of a large
+collection, depends on the history of a node, and so do the boundaries of sections. So each key and
+each such member is hashed by itself, and the hashes are added. Where commands can see an order, a
+part is hashed whole, with its position.
+"""
+
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from quorate.kv.acl.users import Users
-from quorate.kv.data.feeds.feed import Feed
-from quorate.kv.data.marks import MarksPart
+from quorate.kv.data.feed_definition import Feed
 from quorate.kv.data.reserve import SavedReserve
+from quorate.kv.data.script_records import Library, Overrun, SavedScript
 from quorate.kv.data.settings import ClusterSettings
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.scripts import Library, Overrun, SavedScript
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.data.use_counters import CountersPart
 from quorate.kv.data.values import LastChanges
 from quorate.kv.formats.subscriptions import SavedRows
 
@@ -33,6 +41,11 @@ _KINDS: dict[int, type[Collection]] = {
     Stream.tag: Stream,
 }
 
+_HASH_BYTES = 16
+_ITEMS_PER_STEP = 512
+_BYTES_PER_STEP = 1024 * 1024
+_encode = msgspec.msgpack.Encoder().encode
+
 
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A part of a snapshot. Each snapshot has at least one.
@@ -48,7 +61,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         script: a script, a library or an overrun, each in a section of its own.
         settings: the other settings, in a section of their own, if they differ from the defaults.
         subscribers: a part of the table of subscribers, in a section of its own.
-        marks: a part of the marks, each in a section of its own behind the settings.
+        use_counters: a part of the counters, each in a section of its own behind the settings.
         last_token: in a section of its own, if it is not 0.
         feeds: in a section of their own, before their streams, if there are any.
         reserve: in a section of its own, from level 8 on.
@@ -64,7 +77,7 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     script: SavedScript | Library | Overrun | None = None
     settings: ClusterSettings | None = None
     subscribers: SavedRows | None = None
-    marks: MarksPart | None = None
+    use_counters: CountersPart | None = None
     last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
     feeds: list[Feed] | None = None
     reserve: SavedReserve | None = None
@@ -95,3 +108,72 @@ def encode_section(section: Section) -> bytes:
 def decode_section(section: bytes) -> Section:
     """Decodes a section that `snapshot.snapshot` has returned."""
     return _decoder.decode(section)
+
+
+class KeyspaceHash:
+    """Hashes the sections of one snapshot, from level 2 on."""
+
+    def __init__(self) -> None:
+        self._sum = 0
+        self._others = blake2b(digest_size=_HASH_BYTES)
+        self._last_others = b""
+        self._last_key: tuple[int, bytes] | None = None
+        self._position = 0  # of the last ordered part in the value of that key
+        self._items = 0
+
+    def add(self, section: bytes) -> Iterator[None]:
+        """Hashes the next section, a part with each step of the iterator."""
+        contents = decode_section(section)
+        # Whatever is not a key. Each section of keys repeats the limit and the time.
+        others = encode_section(
+            msgspec.structs.replace(contents, database=0, items=[], changes=None)
+        )
+        if others != self._last_others:
+            self._others.update(others)
+            self._last_others = others
+        changes = contents.changes
+        if changes is not None and changes != LastChanges():
+            slots = sorted(changes.of_some.items())
+            self._sum += _hash(_encode((contents.database, changes.of_all, slots)))
+        for item in self._encoded_items(contents.database, contents.items):
+            if len(item) > _BYTES_PER_STEP:
+                yield from self._add_long(item)
+                continue
+            self._sum += _hash(item)
+            self._items += 1
+            if self._items % _ITEMS_PER_STEP == 0:
+                yield
+
+    def digest(self) -> bytes:
+        """Returns the hash of all sections."""
+        return self._others.digest() + self._sum.to_bytes(2 * _HASH_BYTES)
+
+    def _encoded_items(
+        self, database: int, items: Sequence[tuple[bytes, object, int]]
+    ) -> Iterator[bytes]:
+        for key, value, deadline_ms in items:
+            if type(value) is bytes:
+                yield _encode((database, key, deadline_ms, value))
+                continue
+            if (database, key) != self._last_key:
+                self._last_key, self._position = (database, key), 0
+            match value:
+                case [dict(members)] | [_, dict(members), True]:  # in the order of their buckets
+                    tag = value[0] if len(value) > 1 else 0
+                    owner = _hash(_encode((database, key, deadline_ms, tag))).to_bytes(_HASH_BYTES)
+                    for member in members.items():
+                        yield _encode((owner, member))
+                case _:
+                    self._position += 1
+                    yield _encode((database, key, deadline_ms, self._position, value))
+
+    def _add_long(self, item: bytes) -> Iterator[None]:
+        hashed, view = blake2b(digest_size=_HASH_BYTES), memoryview(item)
+        for start in range(0, len(item), _BYTES_PER_STEP):
+            hashed.update(view[start : start + _BYTES_PER_STEP])
+            yield
+        self._sum += int.from_bytes(hashed.digest())
+
+
+def _hash(data: bytes) -> int:
+    return int.from_bytes(blake2b(data, digest_size=_HASH_BYTES).digest())

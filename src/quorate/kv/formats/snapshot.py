@@ -9,16 +9,15 @@ import msgspec
 from msgspec.structs import replace
 
 from quorate.kv.acl.users import Users
-from quorate.kv.data.database import Database
-from quorate.kv.data.database_walk import DatabaseWalk
-from quorate.kv.data.feeds.table import FeedTable
+from quorate.kv.data.database import Database, DatabaseWalk
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.keyspace import Keyspace
-from quorate.kv.data.marks import MarksPart
 from quorate.kv.data.packing import Packed, unpack, with_deadline
+from quorate.kv.data.script_records import Library, Overrun, SavedScript
 from quorate.kv.data.settings import DEFAULT_SETTINGS, ClusterSettings
 from quorate.kv.data.types.collection import Collection
-from quorate.kv.data.types.scripts import Library, Overrun, SavedScript
-from quorate.kv.data.values import LastChanges, String, encodable
+from quorate.kv.data.use_counters import CountersPart
+from quorate.kv.data.values import LastChanges, String, encodable, frozen
 from quorate.kv.errors import MalformedError
 from quorate.kv.formats.section import (
     END_OF_STRING,
@@ -30,7 +29,6 @@ from quorate.kv.formats.section import (
     kind_of,
 )
 from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
-from quorate.kv.long_strings import frozen
 
 SECTION_BYTES: Final = 64 * 1024
 """A section ends with the value that reaches this."""
@@ -64,7 +62,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         users,
         max_memory=keyspace.max_memory,
         settings=_changed_settings(keyspace),
-        marks=keyspace.marks.saved(),
+        use_counters=keyspace.use_counters.saved(),
         scripts=keyspace.scripts.saved(),
         subscribers=saved_rows(keyspace),
     )
@@ -85,7 +83,7 @@ def _sections_without_keys(
     *,
     max_memory: int,
     settings: ClusterSettings | None,
-    marks: Iterator[MarksPart],
+    use_counters: Iterator[CountersPart],
     scripts: list[SavedScript | Library | Overrun],
     subscribers: Iterator[SavedRows],
 ) -> Iterator[bytes]:
@@ -95,8 +93,8 @@ def _sections_without_keys(
         yield _encoder.encode((*head, 0, [], None, None, max_memory))
     if settings is not None:
         yield _encoder.encode((*head, 0, [], None, None, 0, None, settings))
-    for part in marks:
-        yield encode_section(Section(*head, 0, [], marks=part))
+    for part in use_counters:
+        yield encode_section(Section(*head, 0, [], use_counters=part))
     for script in scripts:
         yield _encoder.encode((*head, 0, [], None, None, 0, script))
     for rows in subscribers:
@@ -184,11 +182,11 @@ def _restore_all_but_keys(contents: Section, keyspace: Keyspace) -> None:
         keyspace.configure(replace(keyspace.settings, max_memory=contents.max_memory))
     if contents.settings is not None:
         keyspace.configure(replace(contents.settings, max_memory=keyspace.max_memory))
-    if contents.marks is not None:
+    if contents.use_counters is not None:
         try:
-            keyspace.marks.restore(contents.marks)
+            keyspace.use_counters.restore(contents.use_counters)
         except ValueError as error:
-            raise MalformedError(f"not a part of the marks: {error}") from error
+            raise MalformedError(f"not a part of the use counters: {error}") from error
     if contents.script is not None:
         keyspace.scripts.restore(contents.script)
     if contents.subscribers is not None:
@@ -219,7 +217,7 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode((keyspace.max_memory, keyspace.size)))
     if (settings := _changed_settings(keyspace)) is not None:
         checksum.update(_encoder.encode(settings))
-    for part in keyspace.marks.saved():
+    for part in keyspace.use_counters.saved():
         checksum.update(_encoder.encode(part))
     for script in keyspace.scripts.saved():
         checksum.update(_encoder.encode(script))

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 
 from quorate.kv.data.events.records import SubscribersCounted
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.kv.data.keyspace import Keyspace
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point

@@ -7,8 +7,8 @@ from zlib import crc32
 
 import msgspec
 
+from quorate.kv.data.script_records import Function, Library
 from quorate.kv.data.script_store import MAX_LIBRARIES_BYTES
-from quorate.kv.data.types.scripts import Function, Library
 from quorate.kv.errors import RefusedError, out_of_memory, printable
 from quorate.kv.glob import glob_matches, glob_steps
 from quorate.kv.scripting.host import ScriptHost, spend_on_scripts

@@ -7,7 +7,7 @@ from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.data.events.records import ScriptLogged, WorkMeasured
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
-from quorate.kv.data.types.scripts import ScriptCall
+from quorate.kv.data.script_records import ScriptCall
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, out_of_memory
 from quorate.kv.lua.host import LimitError
 from quorate.kv.old_levels.scripts import ScriptBudget, check_steps_left

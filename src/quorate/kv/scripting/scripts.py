@@ -5,8 +5,8 @@ from functools import partial
 from typing import Final
 from zlib import crc32
 
+from quorate.kv.data.script_records import SavedScript
 from quorate.kv.data.script_store import sha_of
-from quorate.kv.data.types.scripts import SavedScript
 from quorate.kv.errors import RefusedError
 from quorate.kv.lua.host import LEVEL_7
 from quorate.kv.old_levels import scripts as level6

@@ -25,13 +25,13 @@ from quorate.kv.data.packing import KEY_BYTES
 from quorate.kv.data.reserve import (
     LEAST_SHARE_BYTES,
     MAX_KEYS,
+    MAX_SEARCHED,
     RETURNED,
     UNREFUSED,
     kind_of_write,
     record_bytes,
     reserve_bytes,
 )
-from quorate.kv.data.taken_jobs import MAX_SEARCHED
 from quorate.kv.errors import NoRoomError
 from quorate.protocol.replies import NULL_ARRAY, Reply
 

@@ -61,7 +61,7 @@ class Context:
         max_reply_bytes: a reply must not be larger.
         level: the feature level in force.
         steps: how much work the command, or its transaction, has done.
-        marks_uses: whether commands raise the marks of their keys, which only entries may do.
+        counts_uses: whether commands raise the counters of their keys, which only entries may do.
         is_scripted: whether a script has called the command.
         admission: judges the present write, if the cluster is full.
         check_permission: checks a further call by the sender, as `User.check` does; None if the
@@ -73,12 +73,12 @@ class Context:
         "_steps_to_pause",
         "admission",
         "check_permission",
+        "counts_uses",
         "database",
         "index",
         "is_scripted",
         "keyspace",
         "level",
-        "marks_uses",
         "max_reply_bytes",
         "options",
         "position",
@@ -98,7 +98,7 @@ class Context:
         self.steps = 0
         self._steps_per_pause = steps_per_pause
         self._steps_to_pause = steps_per_pause
-        self.marks_uses = False
+        self.counts_uses = False
         self.is_scripted = False
         self.admission: Admission | None = None
         self.check_permission: Callable[[Any, list[bytes], int], None] | None = None

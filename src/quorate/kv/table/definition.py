@@ -22,13 +22,15 @@ from typing import Any, Final
 from zlib import crc32
 
 from quorate.kv.data.events.records import WorkMeasured
-from quorate.kv.errors import RefusedError
-from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, FindKeys, UsedKeys, categories_of
+from quorate.kv.data.feed_definition import STREAM_PREFIX
+from quorate.kv.data.feeds import APPEND_STEPS
+from quorate.kv.errors import RefusedError, printable
+from quorate.kv.table.access import CHANNEL_RIGHTS, RIGHTS, WRITE, FindKeys, UsedKeys, categories_of
 from quorate.kv.table.context import NO_OPTIONS, Context
 from quorate.kv.table.demand import FindDemand
-from quorate.kv.table.feed_guard import check_write_with_feeds
 from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import Syntax
+from quorate.kv.work import too_much_work
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
@@ -40,6 +42,8 @@ Run = Callable[..., Reply]
 """Takes a `Context` and the arguments."""
 FindCostKeys = Callable[[list[bytes]], tuple[int, ...]]
 """Takes name and arguments of a call; see `Command.cost_keys`."""
+
+_ON_GROUPS: Final = frozenset(["xack", "xautoclaim", "xclaim", "xgroup", "xreadgroup"])
 
 
 class Returns(Enum):
@@ -59,18 +63,6 @@ class Returns(Enum):
     """A write that may answer with the members of its first key."""
     ENTRIES = auto()
     """A write that may answer with entries of the streams in its keys."""
-
-
-def _call(run: Run, context: Context, values: list[Any], first: int) -> Reply:
-    """Passes the values from `first` on. Unpacking would copy them three times."""
-    count = len(values) - first
-    if count == 1:
-        return run(context, values[first])
-    if count == 2:
-        return run(context, values[first], values[first + 1])
-    if count == 3:
-        return run(context, values[first], values[first + 1], values[first + 2])
-    return run(context, *(values[first:] if first else values))
 
 
 class Definition:
@@ -290,7 +282,7 @@ class Command(Definition):
         admission = None
         if self.is_write and not self.is_scripting:
             if context.keyspace.has_feeds:
-                check_write_with_feeds(context, self.name, arguments, self.used_keys)
+                _check_write_with_feeds(context, self.name, arguments, self.used_keys)
             admission = context.admission
             if admission is not None:
                 admission.begin_call(
@@ -310,9 +302,9 @@ class Command(Definition):
             reply = _call(self.run, context, values, 0)
         if admission is not None:
             admission.end_call(self.name, reply)
-        if context.marks_uses:
+        if context.counts_uses:
             for key_hash in self.used_hashes(context, arguments):
-                context.keyspace.marks.note_use(key_hash)
+                context.keyspace.use_counters.note_use(key_hash)
         return reply
 
     def used_hashes(self, context: Context, arguments: list[bytes]) -> list[int]:
@@ -414,3 +406,49 @@ class Family:
             return run
 
         return define
+
+
+def _check_write_with_feeds(
+    context: Context, name: str, arguments: list[bytes], find_keys: FindKeys
+) -> None:
+    """Protects the feeds from a write, before that changes anything.
+
+    It relies on the rights that a command names for its keys, so a new command needs no rule here.
+
+    Raises:
+        RefusedError: it would change more of a feed's stream than its groups. The stream's name is
+            reserved in the other databases too, since `SWAPDB` can make any the first.
+        TooMuchWorkError: the entries for its keys would pass the ceiling. Once a key has changed,
+            its entry cannot be refused.
+    """
+    if len(arguments) <= PART_ITEMS and not any(a.startswith(STREAM_PREFIX) for a in arguments):
+        return  # faster than finding the keys
+    is_first_database = context.database is context.keyspace.databases[0]
+    if name == "quorate.feed" or (name in _ON_GROUPS and is_first_database):
+        return
+    table, steps = context.keyspace.feeds.table, context.steps
+    for part in in_parts(find_keys(arguments)):
+        for key, rights in part:
+            if not rights & WRITE:
+                continue
+            if key in table.by_stream:
+                where = "" if is_first_database else ", in database 0"
+                raise RefusedError(
+                    f"'{printable(key)}' is the stream of a feed: only consumer groups can change "
+                    f"it{where}; remove it with QUORATE.FEED DEL"
+                )
+            steps += APPEND_STEPS * len(table.covering(key))
+        if steps > context.max_steps:
+            raise too_much_work(context.level, context.ceiling_ms)
+
+
+def _call(run: Run, context: Context, values: list[Any], first: int) -> Reply:
+    """Passes the values from `first` on. Unpacking would copy them three times."""
+    count = len(values) - first
+    if count == 1:
+        return run(context, values[first])
+    if count == 2:
+        return run(context, values[first], values[first + 1])
+    if count == 3:
+        return run(context, values[first], values[first + 1], values[first + 2])
+    return run(context, *(values[first:] if first else values))

@@ -15,8 +15,7 @@ from functools import partial
 from typing import Any, Final, cast
 
 from quorate.kv.errors import printable
-from quorate.kv.formats.blocking_writes import MAX_PUT_BACK_ELEMENTS, Attempt, PutBack
-from quorate.kv.formats.entries import encode_request
+from quorate.kv.formats.entries import MAX_PUT_BACK_ELEMENTS, Attempt, PutBack, encode_request
 from quorate.kv.table.demand import Side
 from quorate.node.connections.waiter import Waiter
 from quorate.node.monitoring.log_lines import describe_client

@@ -19,10 +19,10 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from quorate.kv.blocking import TOO_LATE
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.errors import RefusedError
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
+from quorate.kv.writes import TOO_LATE
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
 from quorate.node.blocking.batch import NextBatch

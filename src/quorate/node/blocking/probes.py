@@ -5,7 +5,7 @@ index: from then on, the state is one that the cluster had during the call.
 """
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.connections.waiter import Source, Waiter
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica

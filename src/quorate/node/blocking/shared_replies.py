@@ -9,7 +9,7 @@ makes an ordinary read, which runs in slices and waits for room.
 
 from typing import Final
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.connections.waiter import Waiter
 from quorate.node.parsing.parser import Parser
 from quorate.protocol.replies import ErrorReply, NullArray, Reply

@@ -15,8 +15,8 @@ All of this is a hint. An attempt is safe at any time, and nodes may differ in t
 from collections import OrderedDict
 from typing import Final
 
-from quorate.kv.blocking import sources_of
 from quorate.kv.data.events.records import Attempted
+from quorate.kv.writes import sources_of
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.connections.waiter import Source
 from quorate.raft.deadlines import earliest

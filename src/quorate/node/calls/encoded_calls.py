@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
-from quorate.kv.query import Query, TransactionQuery
+from quorate.kv.reads import Query, TransactionQuery
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.reply_estimates import (
     MAX_MEASURED_KEYS,

@@ -7,7 +7,7 @@ memory from the beginning, and a pipeline of writes with long replies waits for 
 from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.kv.table.definition import Command, Returns
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica

@@ -7,7 +7,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.codec.batch import BatchOperation
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.protocol.replies import Reply
 
 EMPTY_QUERY: Final = Query(INTERNAL.commands[b"MEMORY"], [b"MEMORY"])

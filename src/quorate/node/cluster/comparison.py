@@ -23,7 +23,7 @@ import msgspec
 
 from quorate.codec.errors import DECODER_ERRORS
 from quorate.kv.errors import RefusedError
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
@@ -31,9 +31,9 @@ from quorate.protocol.status import ComparisonStatus, DifferenceStatus
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.messages import Number, ReplicaReport
 from quorate.raft.ready import Envelope
-from quorate.replica.comparison.checksums import CHECKSUM_BYTES, Window
-from quorate.replica.comparison.rounds import Round, RoundState
+from quorate.replica.checksums import CHECKSUM_BYTES, Window
 from quorate.replica.replica import Replica
+from quorate.replica.rounds import Round, RoundState
 from quorate.storage.identity import Identity
 
 MAX_REPORTED_CHECKSUMS = 4_000

@@ -44,7 +44,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from quorate.codec.origin import NO_ORIGIN, Origin, identity_from, new_origin
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply

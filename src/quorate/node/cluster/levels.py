@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from quorate.codec.batch import Submission, decode_batch
 from quorate.kv.errors import RefusedError
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.node.cluster.wall_clocks import CLOCKS_DIFFER, WallClocks
 from quorate.protocol.replies import Reply

@@ -13,7 +13,7 @@ for operators, so the leader also adds those, and follows their changes.
 from collections.abc import Mapping
 
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import (
     ChangeRefusal,

@@ -3,7 +3,7 @@
 A new cluster begins at the lowest version among the members that answer. Only a class of that
 version has its exact declaration, so a leader with a later one hands leadership over. No node
 submits a command before it has applied the first declaration. So every command is applied under a
-declaration, against which each node has checked its own class (`replica.machines.versions`).
+declaration, against which each node has checked its own class (`replica.state_machine`).
 
 A later version is declared when every member announces exactly that version and answers the
 leader. Until then any node can go back to the earlier release of its program.
@@ -16,8 +16,8 @@ from quorate.node.cluster.levels import has_writes
 from quorate.protocol.status import MachineStatus
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
-from quorate.replica.machines.versions import IncompatibleClassError, OwnVersion, VersionedMachine
 from quorate.replica.replica import Replica
+from quorate.replica.state_machine import IncompatibleClassError, OwnVersion, VersionedMachine
 from quorate.wire.announcement import MachineVersion
 
 REJOIN_WAIT_US = 30_000_000

@@ -9,14 +9,14 @@ clocks agrees, so one wrong clock has no effect.
 from typing import NamedTuple
 
 from quorate.kv.errors import RefusedError
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import ClockStatus
 from quorate.raft.clock import MAX_SILENCE_US
 from quorate.raft.configuration import NodeId
-from quorate.replica.calendar import Calendar
+from quorate.replica.records import Calendar
 from quorate.replica.replica import Replica
 from quorate.wire.announcement import CLOCKS
 from quorate.wire.clock_message import ClockAnswer

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from quorate.kv.errors import printable
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.auth.logins import Logins

@@ -1,6 +1,6 @@
 """How a connection is named, and described in `CLIENT LIST` and `ACL LOG`."""
 
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import RefusedError
 from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path

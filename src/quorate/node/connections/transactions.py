@@ -13,7 +13,7 @@ from typing import Final
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.encoded_calls import EncodedCalls

@@ -19,9 +19,9 @@ from typing import Any, cast
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.commands import LocalCommands
 from quorate.node.requests.records import SubmittedWrites
-from quorate.replica.machines.versions import VersionedMachine
 from quorate.replica.outcomes import ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
+from quorate.replica.state_machine import VersionedMachine
 
 
 class LocalCalls:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Final
 
 from quorate.kv.data.events.records import MessagesDropped, Published, SubscribersCounted
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.auth.known_users import KnownUsers
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.pushes import Pushes

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.kv.data.events.records import Published
-from quorate.kv.data.events.subscriber_counts import PATTERN
+from quorate.kv.data.events.subscribers import PATTERN
 from quorate.node.messages.subscriber import PREFIXES, Subscriber
 from quorate.node.monitoring.meter import SubscriptionFigures
 from quorate.wire.resp_reply import RespVersion, encode_push

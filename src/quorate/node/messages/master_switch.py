@@ -8,7 +8,7 @@ subscribers, each other node sends the message to its own ones. It does not go t
 from typing import Final
 
 from quorate.kv.data.events.records import Published
-from quorate.kv.data.events.subscriber_counts import CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL
 from quorate.node.monitoring.overview import Overview
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId

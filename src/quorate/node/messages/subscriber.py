@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from quorate.kv.acl.users import ANONYMOUS, User, Users
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.node.connections.connection import Connection
 from quorate.wire.resp_reply import encode_push
 

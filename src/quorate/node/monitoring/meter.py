@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
-from quorate.kv.data.key_counts import KeyCounts
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.keyspace import KeyCounts
 from quorate.moving import Mover
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.histogram import Histogram

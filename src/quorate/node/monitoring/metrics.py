@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.cluster import member_of
 from quorate.node.monitoring.histogram import Histogram

@@ -9,7 +9,7 @@ import msgspec
 from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.figures import Figures
 from quorate.kv.machine import KeyValueMachine
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import RequestStamps
 from quorate.node.cluster.comparison import Comparer
 from quorate.node.cluster.levels import ClusterLevel

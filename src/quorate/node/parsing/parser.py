@@ -11,7 +11,7 @@ import msgspec
 from quorate.kv.commands.dumps.plain import with_plain_value
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.kv.table.demand import Demand
 from quorate.kv.writes import encode_write, is_set_with_options

@@ -8,7 +8,7 @@ in its connection's backlog. It ends with the outcome that the replica reports, 
 from collections import OrderedDict
 from typing import Any, Final
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.node.calls.requests import (
     Read,

@@ -8,7 +8,7 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.kv.query import Query, is_too_long
+from quorate.kv.reads import Query, is_too_long
 from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.memory import ClientMemory

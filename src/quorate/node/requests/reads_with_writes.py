@@ -9,7 +9,7 @@ all earlier writes are answered.
 from itertools import islice
 from typing import Final
 
-from quorate.kv.query import Query, TransactionQuery, read
+from quorate.kv.reads import Query, TransactionQuery, read
 from quorate.kv.table.definition import Returns
 from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import Connection

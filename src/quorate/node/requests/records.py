@@ -1,6 +1,6 @@
 """What a node keeps about requests under way: records without logic."""
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import ReplySlot
 

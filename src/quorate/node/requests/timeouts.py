@@ -10,7 +10,7 @@ is far behind extends no timeout.
 
 from operator import attrgetter
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.calls.requests import ReadBeforeWrite, Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits

@@ -11,7 +11,7 @@ request: subscribers, caches and blocked clients send none.
 
 from typing import Final
 
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.node.serving.state import ServingState
 from quorate.protocol.replies import Reply
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report

@@ -7,7 +7,7 @@ node.
 """
 
 from quorate.kv.commands.keys import INTERNAL
-from quorate.kv.query import Query
+from quorate.kv.reads import Query
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.connections.tracker import Tracker

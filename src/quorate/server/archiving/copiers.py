@@ -11,13 +11,10 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import NoReturn
 
-from quorate.archive.archive import Archive
-from quorate.archive.clock_offset import ClockComparison
-from quorate.archive.errors import DamageError
+from quorate.archive.archive import Archive, remove_old
+from quorate.archive.contents import MAX_PIECE_ENTRIES, ClockComparison, DamageError, PieceContents
 from quorate.archive.names import ArchivedSnapshot, format_date, writer_of
 from quorate.archive.object_store import ArchiveError
-from quorate.archive.piece_file import MAX_PIECE_ENTRIES, PieceContents
-from quorate.archive.retention import remove_old
 from quorate.archive.view import ArchiveListing, ArchiveView, Bookmark, list_end
 from quorate.codec.origin import Origin
 from quorate.node.node import Node

@@ -14,10 +14,9 @@ from functools import partial
 from msgspec.structs import replace
 
 from quorate.archive.archive import Archive
-from quorate.archive.gaps import Gap, find_gaps
 from quorate.archive.memory import ArchiveMemory, find_loss, is_back, load_memory, save_memory
 from quorate.archive.names import MARKERS
-from quorate.archive.view import ArchiveView, Bookmark
+from quorate.archive.view import ArchiveView, Bookmark, Gap, find_gaps
 from quorate.codec.errors import DecodeError
 from quorate.node.findings.archive import BEGUN_ANEW, GAP, STOPPED
 from quorate.runtime.background import in_background, report_failure

@@ -19,7 +19,7 @@ from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.embedded.services import ServedClass, class_service
 from quorate.node.service import Service
-from quorate.replica.failures import Place
+from quorate.replica.state_machine import Place
 from quorate.testing.classes.calls import CallLog, PlacedQuery
 from quorate.testing.classes.frozen_copies import Picture, find_difference, picture_of, shorten
 from quorate.testing.classes.local_inputs import LocalInput, watch_local_inputs

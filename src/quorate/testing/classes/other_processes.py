@@ -12,7 +12,7 @@ from typing import Self
 
 import msgspec
 
-from quorate.replica.failures import Place
+from quorate.replica.state_machine import Place
 from quorate.testing.classes import replayer
 from quorate.testing.classes.replayer import IN_REPLAYER, Outcomes, ReplayJob, source_of
 from quorate.testing.classes.steps import ExecutedStep, MistakeError, StepOutcome

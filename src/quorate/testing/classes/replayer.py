@@ -21,10 +21,10 @@ import msgspec
 
 from quorate.classes.host import ClassHost
 from quorate.raft.entry import Entry
-from quorate.replica.failures import Place
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
+from quorate.replica.state_machine import Place
 from quorate.testing.classes.steps import StepInput, StepOutcome, SteppedMachine
 from quorate.wire.announcement import LEVELS
 

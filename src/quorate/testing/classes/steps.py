@@ -16,8 +16,7 @@ from quorate.classes.errors import UnstorableError
 from quorate.classes.host import ClassHost
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
-from quorate.replica.failures import Place
-from quorate.replica.machines.state_machine import SnapshotRefusedError
+from quorate.replica.state_machine import Place, SnapshotRefusedError
 from quorate.testing.classes.frozen_copies import Picture
 from quorate.testing.simulator.checks.history import RecordedAppend
 from quorate.testing.simulator.violations import HistoryError

@@ -15,7 +15,7 @@ from functools import partial
 from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.client.core.settings import ClerkSettings
 from quorate.kv.errors import RefusedError
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.raft.configuration import NodeId
 from quorate.testing.checker.transactions import Executed, NotSerializableError, check_transactions

@@ -17,8 +17,7 @@ from quorate.client.core.feeds.values import ValueReader
 from quorate.client.core.pipelines.sender import Sender
 from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
-from quorate.kv.eviction.evictor import Evictor
-from quorate.kv.eviction.victims import Victims
+from quorate.kv.eviction import Evictor, Victims
 from quorate.node.blocking.attempts import Attempts
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.blocking.turns import Turns

@@ -6,7 +6,7 @@ from typing import Final
 from quorate.kv.commands.members import checked_length
 from quorate.kv.commands.streams.arguments import check_name
 from quorate.kv.commands.streams.consumers import ASSIGN_STEPS
-from quorate.kv.data.clock import shifted
+from quorate.kv.data.deadlines import shifted
 from quorate.kv.data.types.streams.groups import (
     NEVER_ACTIVE,
     PENDING_ENTRY_BYTES,

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from quorate.kv.data.feeds.feed import (
+from quorate.kv.data.feed_definition import (
     INTERNAL_PREFIX,
     MAX_FEEDS,
     MAX_FEEDS_PER_KEY,
@@ -11,7 +11,7 @@ from quorate.kv.data.feeds.feed import (
     STREAM_PREFIX,
     Feed,
 )
-from quorate.kv.data.feeds.table import FeedTable
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.types.streams.stream import Trimming
 from quorate.kv.errors import RefusedError, out_of_memory, printable
 from quorate.kv.table.access import READ, WRITE, UsedKeys

@@ -7,9 +7,8 @@ from quorate.kv.commands.members import check_replacement
 from quorate.kv.commands.strings.comparisons import COMPARISON_SYNTAX, COMPARISONS, is_met
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.packing import DEADLINE_BYTES, KEY_BYTES
-from quorate.kv.data.values import Growing, String, wrong_type
+from quorate.kv.data.values import Growing, String, copy_string, frozen, wrong_type
 from quorate.kv.errors import RefusedError
-from quorate.kv.long_strings import copy_string, frozen
 from quorate.kv.table.access import READ, WRITE, UsedKeys
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family, Returns

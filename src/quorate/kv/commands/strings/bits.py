@@ -12,9 +12,8 @@ from quorate.kv.commands.strings.basic import (
     strings_in,
 )
 from quorate.kv.data.events.notifier import EventClass
-from quorate.kv.data.values import String
+from quorate.kv.data.values import String, joined
 from quorate.kv.errors import RefusedError
-from quorate.kv.long_strings import joined
 from quorate.kv.old_levels import caps, prices
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

@@ -8,9 +8,8 @@ for each byte of the other string.
 
 from collections.abc import Iterator
 
-from quorate.kv.data.values import String
+from quorate.kv.data.values import String, frozen
 from quorate.kv.errors import RefusedError
-from quorate.kv.long_strings import frozen
 from quorate.kv.old_levels import caps
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Family

@@ -10,9 +10,9 @@ nodes close their subscribers, which thus never see a gap.
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from quorate.kv.data.events.publisher import Publisher
 from quorate.kv.data.events.records import MessagesDropped
 from quorate.kv.data.events.stream import EventStream
+from quorate.kv.data.events.subscribers import Publisher
 from quorate.kv.errors import RefusedError
 from quorate.kv.work import ENTRY_STEPS
 

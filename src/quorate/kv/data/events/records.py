@@ -54,7 +54,7 @@ class Published(StateChange, frozen=True):
     Attributes:
         channel: the name of its channel.
         message: its payload.
-        topics: the channel and the patterns by which it is received; see `subscriber_counts`.
+        topics: the channel and the patterns by which it is received; see `subscribers`.
     """
 
     channel: bytes
@@ -109,7 +109,7 @@ class Attempted(Event, frozen=True):
     Attributes:
         turn: that of the attempt.
         database: its number.
-        call: its name and arguments, for `blocking.sources_of`; empty if it came too late.
+        call: its name and arguments, for `writes.sources_of`; empty if it came too late.
         was_empty: whether it found nothing.
     """
 

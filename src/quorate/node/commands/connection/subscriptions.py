@@ -6,7 +6,7 @@ applied the new counts, and the connection waits until then.
 
 from typing import Final
 
-from quorate.kv.data.events.subscriber_counts import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
 from quorate.kv.table.access import MAX_CHANNEL_BYTES

@@ -8,8 +8,7 @@ from typing import Final
 
 from quorate.kv.acl.users import User
 from quorate.kv.errors import RefusedError, printable
-from quorate.kv.formats.blocking_writes import Attempt
-from quorate.kv.formats.entries import encode_request
+from quorate.kv.formats.entries import Attempt, encode_request
 from quorate.kv.table.definition import Command
 from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext

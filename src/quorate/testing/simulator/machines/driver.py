@@ -27,7 +27,7 @@ from quorate.node.node import Node
 from quorate.node.ready import GatewayReady
 from quorate.raft.ready import ChunkToSend, Envelope, LogWrite, ReceivedChunk
 from quorate.raft.snapshot import SnapshotMetadata
-from quorate.replica.ready import ReplicaReady
+from quorate.replica.replica import ReplicaReady
 from quorate.storage.errors import CorruptionError, DiskFullError
 from quorate.storage.snapshots import (
     SnapshotPart,

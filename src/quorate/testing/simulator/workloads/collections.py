@@ -13,7 +13,7 @@ import msgspec
 
 from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
 from quorate.kv.data.types.keyed import MAX_LISTED
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.protocol.replies import ErrorReply, Reply, Shaped
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.settings import RunOptions

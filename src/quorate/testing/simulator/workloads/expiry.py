@@ -6,7 +6,7 @@ each election, because the nodes keep the time, and after an outage, because the
 some clocks are wrong, an outage can make it fall behind. An election loses the time for which the
 old leader's messages have waited on a congested line. Nothing can move it ahead.
 
-These rules apply to the stored Unix time (`replica.calendar`), which a correction must not move.
+These rules apply to the stored Unix time (`replica.records`), which a correction must not move.
 """
 
 import random

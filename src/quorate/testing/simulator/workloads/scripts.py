@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from quorate.kv.data.script_store import sha_of
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.kv.work import SHORT_WORK_MS
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.testing.simulator.violations import HistoryError

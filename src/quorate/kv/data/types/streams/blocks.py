@@ -17,7 +17,6 @@ from typing import Final
 
 import msgspec
 
-from quorate.kv.data.types.streams.bisection import count_below
 from quorate.protocol.stream_ids import ID_BYTES
 
 BLOCK_ENTRIES: Final = 100
@@ -94,3 +93,21 @@ def fields_at(block: bytes, position: int) -> list[bytes]:
     if end == _TO_THE_END:
         return _decode(memoryview(block)[first:])
     return _decode(block[first + start : first + end])
+
+
+def count_below(packed: bytes, entry_id: bytes, offset: int, width: int, count: int) -> int:
+    """Returns how many of `count` packed records have a lesser id, without unpacking them.
+
+    The records begin at `offset`, and have `width` bytes. Each begins with an id, and these ascend.
+    """
+    if packed[offset : offset + ID_BYTES] >= entry_id:  # queues are mostly used at their head
+        return 0
+    low, high = 0, count
+    while low < high:
+        middle = (low + high) // 2
+        start = offset + middle * width
+        if packed[start : start + ID_BYTES] < entry_id:
+            low = middle + 1
+        else:
+            high = middle
+    return low

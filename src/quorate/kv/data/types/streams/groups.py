@@ -8,6 +8,10 @@ Groups and consumers have numbers, which stand for their names in other rows. A 
     h group p id            a page of the pending list: id, consumer, time, deliveries
     h group o consumer id   a page of the ids that are pending for one consumer
 
+A *page* is a row with up to `PAGE_RECORDS` records of one length, each beginning with an id, in
+ascending order. Its key is a prefix and an id that none of its records exceeds, so the first row
+from an id on is the page for that id.
+
 Times are those of `Clock`, so a correction of the Unix time changes no idle time.
 """
 
@@ -15,11 +19,15 @@ from collections.abc import Callable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
-from quorate.kv.data.types.streams.pages import PAGE_RECORDS, Pages
+from quorate.kv.data.types.streams.blocks import count_below
 from quorate.kv.data.types.streams.rows import ROW_STEPS, SortedRows
 from quorate.kv.parts import string_parts
-from quorate.protocol.stream_ids import ID_BYTES, MIN_ID
+from quorate.protocol.stream_ids import ID_BYTES, MAX_ID, MIN_ID
 from quorate.slices import in_parts, pause_point
+
+PAGE_RECORDS: Final = 64
+"""The computed memory follows from the pages, so level 7 fixes it."""
+
 
 MAX_NAME_BYTES: Final = 4096
 """The longest name of a group or a consumer."""
@@ -134,7 +142,7 @@ class Group:
         self._number: bytes = number
         self._rows = rows
         self._prefix: bytes = b"h" + self._number
-        self._pending = Pages(rows, self._prefix + b"p", _PENDING_BYTES)
+        self._pending = _Pages(rows, self._prefix + b"p", _PENDING_BYTES)
 
     @property
     def name(self) -> bytes:
@@ -213,8 +221,8 @@ class Group:
         self._rows.set(key, head + row[_CONSUMER_BYTES:])
         self.pending_count += added
 
-    def _ids_of(self, number: bytes) -> Pages:
-        return Pages(self._rows, self._prefix + b"o" + number, ID_BYTES)
+    def _ids_of(self, number: bytes) -> "_Pages":
+        return _Pages(self._rows, self._prefix + b"o" + number, ID_BYTES)
 
     def plan_removal(
         self, consumer: GroupConsumer, spend: Callable[[int], None]
@@ -236,7 +244,7 @@ class Group:
             self._rows.set(key, b"")
             pause_point()
         for key in shared:
-            self._pending.remove_marked(key, consumer.number)
+            self._pending.remove_owned(key, consumer.number)
             pause_point()
         self._rows.set(self._prefix + b"n" + consumer.name, b"")
         self._rows.set(self._prefix + b"c" + consumer.number, b"")
@@ -319,3 +327,104 @@ class Group:
                 self._release(entry_id, record[ID_BYTES:_OWNER_END])
         self._save()
         return before - self.pending_count
+
+
+class _Pages:
+    """A view of the pages whose keys have one prefix. Their records have `width` bytes."""
+
+    __slots__ = ("_prefix", "_rows", "_width")
+
+    def __init__(self, rows: SortedRows, prefix: bytes, width: int) -> None:
+        self._rows = rows
+        self._prefix = prefix
+        self._width = width
+
+    def _locate(self, entry_id: bytes) -> tuple[bytes, bytes, int]:
+        """Returns the key and the page for an id, and the offset at which the id belongs in it."""
+        key, page = self._rows.first_from(self._prefix + entry_id, self._prefix)
+        if not page:
+            return self._prefix + MAX_ID, b"", 0
+        width = self._width
+        return key, page, width * count_below(page, entry_id, 0, width, len(page) // width)
+
+    def get(self, entry_id: bytes) -> bytes:
+        """Returns a record; an empty string if there is none."""
+        _, page, offset = self._locate(entry_id)
+        record = page[offset : offset + self._width]
+        return record if record.startswith(entry_id) else b""
+
+    def last(self) -> bytes:
+        """Returns the record with the greatest id; an empty string if there is none."""
+        last_key = self._prefix + MAX_ID
+        page = self._rows.get(last_key) or self._rows.last_before(last_key, self._prefix)[1]
+        return page[-self._width :]
+
+    def records_from(self, entry_id: bytes) -> Iterator[bytes]:
+        """Yields the records from an id on. They must not change meanwhile."""
+        key, page, offset = self._locate(entry_id)
+        width = self._width
+        while page:
+            while offset < len(page):
+                yield page[offset : offset + width]
+                offset += width
+            key, page = self._rows.first_after(key, self._prefix)
+            offset = 0
+
+    def key_of(self, entry_id: bytes) -> bytes:
+        """Returns the key of the page with an existing record."""
+        return self._locate(entry_id)[0]
+
+    def covers(self, key: bytes, entry_id: bytes) -> bool:
+        """Whether an id is in the page with this key, or in an earlier one."""
+        return self._prefix + entry_id <= key
+
+    # ------------------------------------------------------------------ changes
+
+    def put(self, record: bytes) -> bytes:
+        """Adds or replaces a record. Returns the old one, or an empty string."""
+        entry_id = record[:ID_BYTES]
+        key, page, offset = self._locate(entry_id)
+        old = page[offset : offset + self._width]
+        if not old.startswith(entry_id):
+            old = b""
+        new = b"".join((page[:offset], record, page[offset + len(old) :]))
+        is_appended = offset == len(page) and key.endswith(MAX_ID)
+        self._store(key, new, PAGE_RECORDS if is_appended else PAGE_RECORDS // 2)
+        return old
+
+    def append(self, records: bytes) -> None:
+        """Adds records whose ids are greater than all others."""
+        key, page = self._rows.first_from(self._prefix + records[:ID_BYTES], self._prefix)
+        last_key = self._prefix + MAX_ID
+        if page and key != last_key:  # the later pages have gone, so this one becomes the last
+            self._rows.set(key, b"")
+        self._store(last_key, page + records, PAGE_RECORDS)
+
+    def _store(self, key: bytes, page: bytes, split_records: int) -> None:
+        """Stores a page. While it is too long, its first `split_records` become a new page."""
+        width, start = self._width, 0
+        while len(page) - start > PAGE_RECORDS * width:
+            stop = start + split_records * width
+            last_id = page[stop - width : stop - width + ID_BYTES]
+            self._rows.set(self._prefix + last_id, page[start:stop])
+            start = stop
+        self._rows.set(key, page[start:] if start else page)
+
+    def pop(self, entry_id: bytes) -> bytes:
+        """Removes a record and returns it; an empty string if there is none."""
+        key, page, offset = self._locate(entry_id)
+        record = page[offset : offset + self._width]
+        if not record.startswith(entry_id):
+            return b""
+        self._rows.set(key, page[:offset] + page[offset + self._width :])
+        return record
+
+    def remove_owned(self, key: bytes, owner: bytes) -> None:
+        """Removes the records of one consumer from a page of the pending list."""
+        page, width = self._rows.get(key), self._width
+        kept = [
+            page[offset : offset + width]
+            for offset in range(0, len(page), width)
+            if not page.startswith(owner, offset + ID_BYTES)
+        ]
+        self._rows.set(key, b"".join(kept))

@@ -117,7 +117,7 @@ class Stream(SortedRows):
         return blocks.last_id_in(block) if block else MIN_ID
 
     def _locate(self, entry_id: bytes) -> tuple[bytes, bytes, int]:
-        """Returns the key and the block for an id, and the position of the id's place in it."""
+        """Returns the key and the block for an id, and the position at which the id belongs."""
         key, block = self.first_from(_BLOCKS + entry_id, _BLOCKS)
         return key, block, blocks.position_of(block, entry_id)
 

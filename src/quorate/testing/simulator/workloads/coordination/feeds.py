@@ -23,7 +23,7 @@ from quorate.client.core.feeds.consumer import Consumer
 from quorate.client.core.feeds.listing import list_values
 from quorate.client.core.feeds.mirror import MirrorState
 from quorate.client.core.feeds.reader import open_reader
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NEVER, NumberedWrite, find_overtaken
 from quorate.testing.simulator.violations import HistoryError

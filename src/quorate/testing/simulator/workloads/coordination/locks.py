@@ -33,7 +33,7 @@ from quorate.client.core.coordination.scripts import (
     requirement,
 )
 from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError, OutOfMemoryError
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NEVER, NumberedWrite
 from quorate.testing.simulator.violations import HistoryError

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.protocol.replies import Reply, Shaped
 from quorate.testing.simulator.checks.history import NEVER, NumberedWrite
 from quorate.testing.simulator.machines.driver import MemoryDriver

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from quorate.kv.query import Query, read
+from quorate.kv.reads import Query, read
 from quorate.protocol.replies import Reply
 from quorate.testing.simulator.checks.history import NEVER, NumberedWrite, find_overtaken
 from quorate.testing.simulator.violations import HistoryError

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.kv.query import read
+from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.machines.server import SimulatedServer

@@ -1,34 +1,131 @@
-"""Executes reads: single commands, and transactions without writes.
+"""Reads and their execution: single commands, and transactions without writes.
 
 A read runs on one node, between two commands of the log. It changes nothing that is replicated.
+
+Hits and misses are counted only here. Every node executes the reads inside entries, so the sum over
+the nodes would count each of those several times.
 """
 
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from quorate.kv import transactions
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import User
+from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.database import Database
 from quorate.kv.data.events.records import KeysRead
-from quorate.kv.data.keyspace import (
-    Keyspace,
-)
+from quorate.kv.data.keyspace import KeyCounts, Keyspace
 from quorate.kv.errors import RefusedError
-from quorate.kv.formats.entries import (
-    LONG_WRITE_BYTES,
-    LoggedTransaction,
-    LongTransaction,
-)
-from quorate.kv.hits import count_hits
-from quorate.kv.query import REPLY_TOO_LONG, Query, TransactionQuery, is_too_long
+from quorate.kv.formats.entries import LONG_WRITE_BYTES, LoggedTransaction, LongTransaction
 from quorate.kv.table.context import Context
-from quorate.kv.table.definition import Command
+from quorate.kv.table.definition import Command, Returns
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
 from quorate.kv.writes import decode_long_write, decode_write
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, ErrorReply, Reply
+from quorate.slices import in_parts
+
+REPLY_TOO_LONG: Final = "reply exceeds maximum allowed size"
+_MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
 
 _NEXT_POSITION: Final = -(2**32)
 """Each command of a transaction gets random numbers of its own."""
+_KEYS_PER_PAUSE: Final = 1_000
+_VALUES: Final = Returns.VALUES
+
+
+@mypyc_attr(acyclic=True)
+class Query:
+    """A read. Queries may be shared, so only a new `copy` is changed.
+
+    Attributes:
+        command: the command to execute.
+        arguments: its name and arguments.
+        database: the number of the connection's database.
+        max_reply_bytes: a reply must not be larger.
+        user: the id of the sender; None for the node itself.
+        touches: whether it counts as a use of its keys, which protects them from eviction.
+        reader: the tracker for which `KeysTracked` reports its keys; 0 for none.
+    """
+
+    __slots__ = (
+        "arguments",
+        "command",
+        "database",
+        "max_reply_bytes",
+        "reader",
+        "touches",
+        "user",
+    )
+
+    def __init__(
+        self,
+        command: Command,
+        arguments: list[bytes],
+        database: int = 0,
+        max_reply_bytes: int = _MAX_REPLY_BYTES,
+        user: str | None = None,
+        *,
+        touches: bool = False,
+        reader: int = 0,
+    ) -> None:
+        self.command = command
+        self.arguments = arguments
+        self.database = database
+        self.max_reply_bytes = max_reply_bytes
+        self.user = user
+        self.touches = touches
+        self.reader = reader
+
+    def copy(self) -> "Query":
+        return Query(
+            self.command,
+            self.arguments,
+            self.database,
+            self.max_reply_bytes,
+            self.user,
+            touches=self.touches,
+            reader=self.reader,
+        )
+
+
+@mypyc_attr(acyclic=True)
+class TransactionQuery(Query):
+    """A transaction without writes.
+
+    Args:
+        query: its `arguments` only name the keys whose values the transaction returns.
+        transaction: encoded as for the log.
+    """
+
+    __slots__ = ("transaction",)
+
+    def __init__(self, query: Query, transaction: bytes) -> None:
+        super().__init__(
+            query.command,
+            query.arguments,
+            query.database,
+            query.max_reply_bytes,
+            query.user,
+            touches=query.touches,
+            reader=query.reader,
+        )
+        self.transaction = transaction
+
+    def copy(self) -> Query:
+        return TransactionQuery(self, self.transaction)
+
+
+def is_too_long(result: Reply) -> bool:
+    """Whether a read was refused because of its `max_reply_bytes`."""
+    return type(result) is ErrorReply and result.text.startswith(REPLY_TOO_LONG)
+
+
+def read(*arguments: bytes, database: int = 0) -> Query:
+    """Returns the query of a command: its name in capitals, and arguments."""
+    return Query(COMMANDS[arguments[0]], [*arguments], database)
 
 
 class ReadExecutor:
@@ -59,7 +156,7 @@ class ReadExecutor:
         self._queries -= 1
         # Each read between two entries gets random numbers of its own.
         context.position = self._queries
-        context.marks_uses = False
+        context.counts_uses = False
         user = query.user
         try:
             sender = self._restricted_sender(user)
@@ -126,8 +223,31 @@ class ReadExecutor:
     ) -> None:
         """Counts the hits of a client's call in a query, and reports its keys for eviction."""
         keyspace = self._keyspace
-        count_hits(keyspace.counts, command, arguments, reply, self._context.database)
+        _count_hits(keyspace.counts, command, arguments, reply, self._context.database)
         if keyspace.reports_reads and (query.touches or command.name == "touch"):
             key_hashes = command.used_hashes(self._context, arguments)
             if key_hashes:
                 keyspace.events.add(KeysRead(key_hashes))
+
+
+def _count_hits(
+    counts: KeyCounts, command: Command, arguments: list[bytes], reply: Reply, database: Database
+) -> None:
+    """Counts each key of a read that has just succeeded. It may pause."""
+    if type(reply) is bytes and command.returns is _VALUES:  # `GET`, whose reply saves a look-up
+        counts.hits += 1
+    elif reply is None and command.returns is _VALUES:
+        counts.misses += 1
+    elif command.syntax.keys == (1, 1, 1):
+        _count(counts, database, arguments[1])
+    elif "readonly" in command.flags:
+        for part in in_parts(command.used_keys(arguments), _KEYS_PER_PAUSE):
+            for key, _ in part:
+                _count(counts, database, key)
+
+
+def _count(counts: KeyCounts, database: Database, key: bytes) -> None:
+    if database.size_of(key) is None:
+        counts.misses += 1
+    else:
+        counts.hits += 1

@@ -1,5 +1,6 @@
-"""Remembers the scripts that were undone after a long run, so that their retries end early.
+"""What `script_store` and snapshots hold: scripts, libraries, and recent overruns.
 
+An *overrun* is a call that was undone after a long run. It is kept so that its retries end early.
 The ceiling on work lets a script hold up the cluster for minutes, and a client repeats a call that
 has failed. So for a while, the same call gets only a short ceiling. Two rules keep that from
 stopping work that would have ended:
@@ -8,16 +9,16 @@ stopping work that would have ended:
   unless it has overrun with other keys too: then it is probably endless with any.
 - Retries do not extend the time. Once the cause is gone, the call gets the whole ceiling again.
 
-This is replicated state, and no undo reverts it.
+Overruns are replicated state, and no undo reverts them.
 """
 
 from typing import Final
 from zlib import crc32
 
+import msgspec
 from msgspec.structs import replace
 
-from quorate.kv.data.clock import Clock
-from quorate.kv.data.types.scripts import Overrun, ScriptCall
+from quorate.kv.data.deadlines import Clock
 from quorate.kv.errors import printable
 from quorate.kv.work import SHORT_WORK_MS
 
@@ -32,12 +33,77 @@ SHORTEST_WORK_MS: Final = 100
 """The ceiling after `MAX_SHORT_RETRIES`: a client that never pauses would leave others no time."""
 
 
-def _identify(call: ScriptCall) -> tuple[int, int]:
-    """Returns checksums of the script and of its keys."""
-    of_keys = call.database
-    for key in call.keys:
-        of_keys = crc32(key, crc32(len(key).to_bytes(4), of_keys))
-    return crc32(call.source, crc32(call.name)), of_keys
+class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
+    """A script.
+
+    Attributes:
+        source: its whole text.
+        flags: the flags in its first line; None if that line does not begin with `#!`.
+        is_loaded: whether `SCRIPT LOAD` has sent it.
+    """
+
+    source: bytes
+    flags: tuple[str, ...] | None
+    is_loaded: bool
+
+
+class Function(msgspec.Struct, frozen=True, array_like=True):
+    """What a library has registered."""
+
+    name: bytes
+    description: bytes | None
+    flags: tuple[str, ...]
+
+
+class Library(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The text of a `FUNCTION LOAD`, with its functions."""
+
+    name: bytes
+    source: bytes
+    functions: tuple[Function, ...]
+
+    @property
+    def size(self) -> int:
+        """The length of all its texts."""
+        texts = [len(each.name) + len(each.description or b"") for each in self.functions]
+        return len(self.source) + sum(texts)
+
+
+class ScriptCall(msgspec.Struct, frozen=True, gc=False):
+    """A script or function with its declared keys."""
+
+    name: bytes  # the SHA-1 of a script, or the name of a function
+    source: bytes
+    database: int
+    keys: list[bytes]
+
+
+class Overrun(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
+    """A call that was undone after a long run."""
+
+    script: int  # a checksum
+    keys: int  # a checksum
+    name: str
+    first_key: str
+    index: int  # of its entry
+    until_ms: int
+    retries: int = 0  # those that have reached their lowered ceiling
+
+
+class ScriptFigures(msgspec.Struct, frozen=True):
+    """How many scripts, libraries and functions there are, and their memory.
+
+    Attributes:
+        script_bytes: the length of the scripts' texts.
+        library_bytes: the length of the libraries' texts.
+    """
+
+    scripts: int = 0
+    libraries: int = 0
+    functions: int = 0
+    script_bytes: int = 0
+    library_bytes: int = 0
+    overruns: tuple[Overrun, ...] = ()
 
 
 class Overruns:
@@ -79,3 +145,11 @@ class Overruns:
             if each.keys == keys:
                 return each
         return of_script[-1] if len(of_script) > 1 else None
+
+
+def _identify(call: ScriptCall) -> tuple[int, int]:
+    """Returns checksums of the script and of its keys."""
+    of_keys = call.database
+    for key in call.keys:
+        of_keys = crc32(key, crc32(len(key).to_bytes(4), of_keys))
+    return crc32(call.source, crc32(call.name)), of_keys

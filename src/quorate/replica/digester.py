@@ -13,10 +13,10 @@ from typing import Protocol
 import msgspec
 
 from quorate.raft.entry import Entry
-from quorate.replica.comparison.rounds import REPEAT, Round, RoundState
-from quorate.replica.machines.state_machine import SnapshotRefusedError
 from quorate.replica.replicated_state import decode_section
+from quorate.replica.rounds import REPEAT, Round, RoundState
 from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.replica.state_machine import SnapshotRefusedError
 
 _PAUSE_FACTOR = 4
 _MIN_PAUSE_US = 4_000

@@ -1,19 +1,23 @@
-"""Writes the streams of the feeds.
+"""Change feeds: streams to which the machine appends each change below a prefix.
 
 A feed's stream is an ordinary key of database 0, changed as `XADD` changes one. So undo, snapshots,
 computed memory, `WATCH`, caches and blocked readers need no rule for feeds. Its ids are an *epoch*,
 which is a token, and a counter without holes.
+
+Finding the feeds of a key is one bisection, however many there are. Let Q be the greatest prefix
+that is not greater than the key. Any prefix P of the key has P <= Q <= key, so Q begins with P too.
+So it is enough to keep, for each Q, the few feeds whose prefixes Q begins with: its *chain*.
 """
 
+from bisect import bisect_right
+from collections.abc import Iterable
 from typing import Final
 
-from quorate.kv.data.clock import Clock
 from quorate.kv.data.database import Database
+from quorate.kv.data.deadlines import Clock
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.feeds.feed import MAX_FEED_VALUE_BYTES, Feed
-from quorate.kv.data.feeds.table import NO_FEEDS
-from quorate.kv.data.ledger import Ledger
-from quorate.kv.data.packing import Kept, Packed
+from quorate.kv.data.feed_definition import INTERNAL_PREFIX, MAX_FEED_VALUE_BYTES, Feed
+from quorate.kv.data.packing import Kept, Ledger, Packed
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.types.collection import Collection, total_length
 from quorate.kv.data.types.streams.stream import Stream, Trimming
@@ -151,3 +155,52 @@ class FeedStreams:
     def _trim(self, stream: Stream, length: int) -> None:
         self._trimming.max_length = length
         stream.trim(self._trimming)
+
+
+class FeedTable:
+    """A set of feeds. It never changes, so snapshots and undo need no copy.
+
+    Attributes:
+        by_stream: the feeds, in the order of the names of their streams.
+        most_per_key: the greatest number of feeds that cover one key.
+    """
+
+    def __init__(self, feeds: Iterable[Feed]) -> None:
+        self.by_stream = {feed.stream: feed for feed in sorted(feeds, key=_stream_of)}
+        self.most_per_key = 0
+        self._prefixes: list[bytes] = []
+        self._chains: list[list[Feed]] = [[]]  # the first is for keys before all prefixes
+        for feed in sorted(self.by_stream.values(), key=_prefix_of):
+            chain = [*_covering(self._chains[-1], feed.prefix), feed]
+            self._prefixes.append(feed.prefix)
+            self._chains.append(chain)
+            self.most_per_key = max(self.most_per_key, len(chain))
+
+    def covering(self, key: bytes) -> list[Feed]:
+        """Returns the feeds that report the changes of a key."""
+        if key.startswith(INTERNAL_PREFIX):
+            return []
+        return _covering(self._chains[bisect_right(self._prefixes, key)], key)
+
+    def concerns(self, key: bytes) -> bool:
+        """Whether a feed covers a key, or has it as its stream."""
+        return key in self.by_stream or bool(self.covering(key))
+
+    def without(self, stream: bytes) -> list[Feed]:
+        """Returns all feeds but the one with this stream."""
+        return [feed for feed in self.by_stream.values() if feed.stream != stream]
+
+
+def _covering(chain: list[Feed], key: bytes) -> list[Feed]:
+    return [feed for feed in chain if key.startswith(feed.prefix)]
+
+
+def _stream_of(feed: Feed) -> bytes:
+    return feed.stream
+
+
+def _prefix_of(feed: Feed) -> bytes:
+    return feed.prefix
+
+
+NO_FEEDS: Final = FeedTable(())

@@ -1,1 +1,0 @@
-"""Change feeds: streams to which the machine appends each change below a prefix."""

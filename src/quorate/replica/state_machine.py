@@ -1,0 +1,292 @@
+"""The interfaces that a state machine implements in order to be replicated, and how it can fail.
+
+Every machine is a `StateMachine`. Sessions, which work with any machine, make each command take
+effect exactly once. The key/value table is a `LeveledMachine` too, and a program's class is also a
+`VersionedMachine`.
+
+A version is to a program what a feature level is to Quorate: an entry sets it, and later entries
+are applied by its rules. The entry holds a *declaration* of that version, which only the machine
+can read. A node with a machine that does not fit the declaration stops there.
+"""
+
+from collections.abc import Callable, Iterator
+from traceback import walk_tb
+from typing import NamedTuple, Protocol, Self, TypeVar, runtime_checkable
+
+import msgspec
+
+from quorate.wire.announcement import MachineVersion
+
+SECTION_BYTES = 64 * 1024
+"""About how many bytes of a snapshot one section holds."""
+
+QueryT_contra = TypeVar("QueryT_contra", contravariant=True)
+ResultT_co = TypeVar("ResultT_co", covariant=True)
+
+MEMORY_RESERVE = [bytes(4 * 1024 * 1024)]
+"""Freed after a failure, so that a process that is out of memory can still report the command.
+
+Its pages are never touched, so it takes only address space.
+"""
+_FIELD_BYTES = 8
+
+
+class StateMachine(Protocol[QueryT_contra, ResultT_co]):
+    """A deterministic machine: its state and replies follow from the commands applied.
+
+    Every node applies the same commands in the same order, and must get the same state to the
+    last byte. So a machine depends on nothing but its state and the command: no clock, no
+    randomness, no environment, no configuration that could differ between nodes, no order that
+    depends on addresses or hash seeds (as when iterating over a set). A limit that can change a
+    result is part of the state.
+
+    A machine is called from one thread. It owns its state; nothing that it returns may change
+    later.
+    """
+
+    def apply(self, command: bytes) -> bytes:
+        """Executes an encoded command and returns its encoded reply.
+
+        A command that fails or cannot be decoded gets a reply that says so, the same on every
+        node. The reply is stored until the client has acknowledged it, so keep it small.
+
+        It never raises, whatever the bytes. The command is in the log, so an exception stops every
+        node at every start, with an `ApplyError` that gives the command's place in the log.
+        """
+        ...
+
+    def query(self, query: QueryT_contra, /) -> ResultT_co:
+        """Answers a read without changing the state. Queries and results are never encoded."""
+        ...
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Returns the whole state as of this call, in sections of about `SECTION_BYTES`.
+
+        A section may be larger for a single large item. The machine keeps applying commands while
+        the sections are fetched, and the sections keep the state as of the call. No call takes
+        long, this one included: a large state is encoded as it is fetched. An empty section holds
+        nothing, and gives a machine time to clean up.
+
+        At most one such iterator is in use at a time. It ends with the last section, or when it is
+        dropped.
+        """
+        ...
+
+    def restore(self, section: bytes) -> None:
+        """Restores one section of a snapshot. Sections arrive in order, without the empty ones.
+
+        It is called on a new machine before anything else. A machine that got only a part of the
+        sections is dropped.
+
+        Raises:
+            ValueError: the bytes are not a section of a snapshot. The state is then undefined.
+        """
+        ...
+
+    def dismantle(self) -> Iterator[None]:
+        """Frees the state, a little with each step, because freeing millions of items takes long.
+
+        Called when another machine has replaced this one. Nothing else is called after that.
+        Dropping the iterator frees the rest at once.
+        """
+        ...
+
+    def digest(self) -> bytes:
+        """Returns a checksum of the whole state, to compare nodes.
+
+        It is the same on every node that applied the same commands, although their snapshots may be
+        ordered differently. It may take long.
+        """
+        ...
+
+
+# ---------------------------------------------------------------------- levels and dates
+
+
+@runtime_checkable
+class LeveledMachine(Protocol):
+    """The additional interface of a machine that depends on the feature level and the date."""
+
+    dropped_reply: bytes
+    """A short reply for a repeated write whose stored reply was evicted."""
+
+    entry_steps: int
+    """How much work the commands of the current entry have done, in steps of about 0.1 µs."""
+
+    is_entry_spent: bool
+    """Whether the current entry has used up its budget, so that no more commands are applied.
+
+    Reads wait while a node applies an entry. The value depends only on the state and the entry.
+    """
+
+    @property
+    def stored_reply_bytes(self) -> int | None:
+        """A tighter limit on clients' stored replies, derived only from the state; or None."""
+        ...
+
+    def enter(self, *, index: int, date_ms: int, level: int) -> None:
+        """Prepares for the next entry, or for the sections of a snapshot.
+
+        Args:
+            index: the index of the entry.
+            date_ms: the stored date of the entry (`Calendar`), in milliseconds since 1970.
+            level: the feature level at which its commands are executed.
+        """
+        ...
+
+    def set_origin(self, date_ms: int) -> None:
+        """Sets how far stored dates are ahead of cluster time, from the next entry on."""
+        ...
+
+    def shift_dates(self, shift_ms: int, *, index: int) -> None:
+        """Sets how far shown dates are ahead of stored ones, from the entry at `index` on."""
+        ...
+
+    def set_date(self, date_ms: int) -> None:
+        """Sets the current date for reads. It is no earlier than that of the last entry."""
+        ...
+
+    def begin_history(self, *, date_ms: int, least_token: int) -> None:
+        """Makes the state that of a new cluster, right after `enter`; see `NewHistory`."""
+        ...
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """The date at which the machine needs an entry, whether there are commands or not."""
+        ...
+
+    def free(self) -> bool:
+        """Frees some of the data that commands have removed; returns whether more remains."""
+        ...
+
+
+class NewHistory(NamedTuple):
+    """What a machine learns when its data begins a new cluster, by a restore or a recovery.
+
+    The old cluster may have continued past this state, and clients remember what they saw there. So
+    numbers that must never repeat, such as fencing tokens, skip all that it may have issued.
+
+    Attributes:
+        date_ms: the Unix time on the machine that made it.
+        least_token: the operator's lower bound for its tokens; 0 if there is none.
+    """
+
+    date_ms: int
+    least_token: int = 0
+
+    def encode(self) -> bytes:
+        """Returns the data of the entry that founds a recovered cluster."""
+        return self.date_ms.to_bytes(_FIELD_BYTES) + self.least_token.to_bytes(_FIELD_BYTES)
+
+    @classmethod
+    def decode(cls, data: bytes) -> Self:
+        """Decodes the result of `encode`. It never raises, whatever the bytes."""
+        return cls(int.from_bytes(data[:_FIELD_BYTES]), int.from_bytes(data[-_FIELD_BYTES:]))
+
+
+# ---------------------------------------------------------------------- versions
+
+
+class IncompatibleClassError(ValueError):
+    """The log or a snapshot is of another class, or of a version that this one cannot keep.
+
+    It stops the node, which would otherwise differ from the nodes that can read the data.
+    """
+
+
+@runtime_checkable
+class VersionedMachine(Protocol):
+    """The additional interface of a machine that has versions."""
+
+    @property
+    def declared_version(self) -> int:
+        """The version that the last declaration has set; 0 before the first."""
+        ...
+
+    def declare(self, declaration: bytes) -> None:
+        """Sets the version, right after `enter`.
+
+        Raises:
+            IncompatibleClassError: this machine does not fit the declaration.
+        """
+        ...
+
+
+class OwnVersion(msgspec.Struct, frozen=True):
+    """The version of the machine that a node runs.
+
+    Attributes:
+        announced: what the node's hello says of it.
+        declaration: the data of the entry that sets this version.
+        check: raises `IncompatibleClassError` unless the machine fits a declaration.
+    """
+
+    announced: MachineVersion
+    declaration: bytes
+    check: Callable[[bytes], object]
+
+
+def declare(machine: object, declaration: bytes) -> None:
+    """Applies an entry that sets the version, or raises `IncompatibleClassError`."""
+    if not isinstance(machine, VersionedMachine):
+        raise IncompatibleClassError(
+            "the data belongs to a program's `Replicated` class: open it with that program"
+        )
+    machine.declare(declaration)
+
+
+# ---------------------------------------------------------------------- failures
+
+
+class SnapshotRefusedError(Exception):
+    """The state holds a value that no snapshot can store. The text says where that value is.
+
+    A machine raises it in place of a section. The node keeps serving, and tries again later.
+    """
+
+
+class Place(NamedTuple):
+    """The location of a command in the log, written as `INDEX:POSITION`.
+
+    Attributes:
+        entry: the index of its entry.
+        position: its position among all commands of that entry, executed or not, starting at 1.
+    """
+
+    entry: int
+    position: int
+
+    def __str__(self) -> str:
+        return f"{self.entry}:{self.position}"
+
+
+class ApplyError(Exception):
+    """A state machine has raised an exception in `apply`.
+
+    The state is unusable afterwards: the command may have been applied in part.
+
+    Attributes:
+        place: where the command is in the log.
+        command: the encoded command.
+        original: the machine's exception.
+    """
+
+    def __init__(self, place: Place, command: bytes, original: Exception) -> None:
+        super().__init__(f"the state machine has failed in command {place} of the log")
+        self.place = place
+        self.command = command
+        self.original = original
+        self.__cause__ = original  # compiled code ignores the `from` of `raise`
+
+    @property
+    def cause(self) -> str:
+        """The type and origin of the exception, without its text, which may hold user data."""
+        origin = ""
+        for frame, line in walk_tb(self.original.__traceback__):
+            file = "/".join(frame.f_code.co_filename.split("/")[-2:])
+            origin = f" in {file}, line {line}"
+        return f"{type(self.original).__name__}{origin}"
+
+
+Interceptor = Callable[[Place, bytes, Callable[[bytes], bytes]], bytes]
+"""Called with a `Place`, the command, and the machine's `apply`; returns the reply."""
