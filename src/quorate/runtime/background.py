@@ -21,25 +21,40 @@ READ_AHEAD = 8
 """How many items `map_ahead` works on at a time."""
 
 
-def _as_job(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
-    """Returns a function for a thread, and the future that gets the outcome of the work."""
-    future: Future[ResultT] = Future()
-    future.set_running_or_notify_cancel()
+@contextlib.contextmanager
+def running_tasks(*coroutines: Coroutine[None, None, None]) -> Iterator[None]:
+    """Runs coroutines as tasks, and cancels them when the context is left."""
+    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
+    for task in tasks:
+        task.add_done_callback(report_failure)
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
 
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except BaseException as error:  # noqa: BLE001 - raised by the future
-            future.set_exception(error)
 
-    return run, future
+def report_failure(task: asyncio.Task[None]) -> None:
+    """A done callback that passes a task's error to the event loop, without awaiting the task."""
+    if not task.cancelled():
+        task.result()
 
 
-def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
-    """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
-    job, future = _as_job(work)
-    threading.Thread(target=job, name="background", daemon=True).start()
-    return future
+def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":
+    """Starts work in a thread at once. Cancelling the future does not stop the work."""
+    return asyncio.wrap_future(_start(work))
+
+
+def map_ahead(
+    work: Callable[[ItemT], ResultT], items: Iterable[ItemT]
+) -> Generator[ResultT, None, None]:
+    """Yields what `map` would, while it works on the next items."""
+    started = (_start(partial(work, item)) for item in items)
+    pending = deque(islice(started, READ_AHEAD))
+    while pending:
+        result = pending.popleft().result()
+        pending.extend(islice(started, 1))
+        yield result
 
 
 class WorkerThread:
@@ -73,37 +88,22 @@ class WorkerThread:
             del job  # or its data would stay in memory until the next one
 
 
-def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":
-    """Starts work in a thread at once. Cancelling the future does not stop the work."""
-    return asyncio.wrap_future(_start(work))
+def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
+    """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
+    job, future = _as_job(work)
+    threading.Thread(target=job, name="background", daemon=True).start()
+    return future
 
 
-def map_ahead(
-    work: Callable[[ItemT], ResultT], items: Iterable[ItemT]
-) -> Generator[ResultT, None, None]:
-    """Yields what `map` would, while it works on the next items."""
-    started = (_start(partial(work, item)) for item in items)
-    pending = deque(islice(started, READ_AHEAD))
-    while pending:
-        result = pending.popleft().result()
-        pending.extend(islice(started, 1))
-        yield result
+def _as_job(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
+    """Returns a function for a thread, and the future that gets the outcome of the work."""
+    future: Future[ResultT] = Future()
+    future.set_running_or_notify_cancel()
 
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:  # noqa: BLE001 - raised by the future
+            future.set_exception(error)
 
-@contextlib.contextmanager
-def running_tasks(*coroutines: Coroutine[None, None, None]) -> Iterator[None]:
-    """Runs coroutines as tasks, and cancels them when the context is left."""
-    tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
-    for task in tasks:
-        task.add_done_callback(report_failure)
-    try:
-        yield
-    finally:
-        for task in tasks:
-            task.cancel()
-
-
-def report_failure(task: asyncio.Task[None]) -> None:
-    """A done callback that passes a task's error to the event loop, without awaiting the task."""
-    if not task.cancelled():
-        task.result()
+    return run, future

@@ -20,19 +20,19 @@ _LIBRARIES_BYTES = 32 * 1024 * 1024
 """Address space that holds code, and no data."""
 _find_limit = re.compile(r"^(?:hierarchical_memory_limit )?([0-9]+)$", re.MULTILINE).search
 
-_USERS = {"": "RUSAGE_SELF", "_children": "RUSAGE_CHILDREN", "_main_thread": "RUSAGE_THREAD"}
+_USAGE_KINDS = {"": "RUSAGE_SELF", "_children": "RUSAGE_CHILDREN", "_main_thread": "RUSAGE_THREAD"}
+
+
+# --------------------------------------------------------------------- memory
 
 
 class Memory(NamedTuple):
-    """How much memory a process may use.
-
-    Attributes:
-        size: the limit in bytes; 0 if it is unknown.
-        source: what sets that limit, for the log.
-    """
+    """How much memory a process may use."""
 
     size: int
+    """The limit in bytes; 0 if it is unknown."""
     source: str
+    """What sets that limit, for the log."""
 
 
 UNKNOWN_MEMORY = Memory(0, "")
@@ -85,8 +85,7 @@ def find_memory_without_cgroup(nodes_on_machine: int) -> Memory:
 def cgroup_limit(root: Path = _ROOT) -> int | None:
     """Returns the lowest limit of this process's cgroups and their ancestors; None for none.
 
-    Args:
-        root: the directory that holds `proc` and `sys`.
+    `root` holds `proc` and `sys`.
     """
     found = (_find_limit(_read(path)) for path in _limit_files(root))
     return min((int(each[1]) for each in found if each), default=None)
@@ -123,6 +122,9 @@ def _read(path: Path) -> str:
         return ""
 
 
+# --------------------------------------------------------------------- for `INFO`
+
+
 def find_platform(config_file: str) -> Platform:
     """Describes the machine and the program; `config_file` is empty if there is none."""
     system = os.uname()
@@ -142,9 +144,9 @@ def processor_times() -> dict[str, float]:
     Call it on the event loop. Only Linux reports the times of a single thread.
     """
     times: dict[str, float] = {}
-    for suffix, user in _USERS.items():
-        if hasattr(resource, user):
-            usage = resource.getrusage(getattr(resource, user))
+    for suffix, kind in _USAGE_KINDS.items():
+        if hasattr(resource, kind):
+            usage = resource.getrusage(getattr(resource, kind))
             times |= {f"sys{suffix}": usage.ru_stime, f"user{suffix}": usage.ru_utime}
     return times
 

@@ -22,23 +22,11 @@ from quorate.storage.identity import Identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
 
 DEFAULT_PERIOD_S = 1.0
-"""The time between two writes of the writer."""
+"""The time between two writes to the archive."""
 
 
 class StartError(Exception):
     """The node cannot start; the text says what is wrong and what to do."""
-
-
-class ClusterExistsError(StartError):
-    """The node has no data and was to found a cluster, but that cluster exists already.
-
-    Attributes:
-        servers: the client addresses of the members that were asked.
-    """
-
-    def __init__(self, text: str, servers: tuple[str, ...]) -> None:
-        super().__init__(text)
-        self.servers = servers
 
 
 class WrongDirectoryError(StartError, ValueError):
@@ -47,28 +35,20 @@ class WrongDirectoryError(StartError, ValueError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArchiveSettings:
-    """The options of an archive.
-
-    Attributes:
-        store: has a folder for each cluster.
-        hold_bytes: how much of its log a node keeps for an archive that is behind.
-        keep_ms: points in time of this age stay restorable; None to remove nothing.
-        period_s: the time between two writes, unless a full piece is ready sooner.
-    """
+    """The options of an archive."""
 
     store: ObjectStore
+    """Has a folder for each cluster."""
     hold_bytes: int = 0
+    """How much of its log a node keeps for an archive that is behind."""
     keep_ms: int | None = None
+    """Points in time of this age stay restorable; None to remove nothing."""
     period_s: float = DEFAULT_PERIOD_S
+    """The time between two writes, unless a full piece is ready sooner."""
 
 
 class NextStart(Protocol):
-    """The options from the last reading of their files that succeeded.
-
-    Attributes:
-        tls: None for plain text.
-        admin_password: None if there is none.
-    """
+    """The options of the next start, as last read without error. `cli` implements it."""
 
     tls: TlsSettings | None
     admin_password: bytes | None
@@ -81,59 +61,56 @@ class NextStart(Protocol):
 
 
 class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """The addresses, directory and settings of one node.
-
-    Attributes:
-        node: the node's id.
-        data_dir: the node's data directory.
-        client_address: where clients connect to it, `HOST:PORT`; an embedded node serves only
-            operators there, and may have none.
-        peer_address: where other nodes connect to it, `HOST:PORT`.
-        listen_client: where it listens for clients, each `HOST:PORT`; `client_address` if empty.
-        listen_peer: where it listens for other nodes; `peer_address` if empty.
-        listen_http: where it listens for HTTP; nowhere if empty.
-        unix_socket: where it also listens for clients of its own machine; None for nowhere.
-        members: all members of a new cluster, this one included. If the data directory exists, its
-            log names the members, and this list only adds addresses to try.
-        initialize: the id of a new cluster, which this node helps to found if it has no data.
-        join: client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data
-            takes its cluster id from them.
-        rejoins: a new cluster begins only with all members, and a node without data has itself
-            admitted to a cluster that exists (`life.rejoining`).
-        patience_s: without `rejoins`, how long a new cluster waits for members that do not answer.
-        settings: limits and timeouts.
-        tls: None for plain text.
-        exposure: the warning about ports that are open without protection; empty if none is.
-        archive: None for no archive.
-        memory: how much the process may use; `settings` already fit into it.
-        most_memory: how much it could use if its cgroup had no limit.
-        config_file: the file that options were read from; empty if there is none.
-        next_start: reads the options again; None if they come from no command line.
-        is_embedded: whether the node runs inside a program. Advice then names that one's options.
-    """
+    """The addresses, directory and settings of one node."""
 
     node: NodeId
     data_dir: str
     client_address: str
+    """Where clients connect to it, `HOST:PORT`; an embedded node serves only operators there, and
+    may have none."""
     peer_address: str
+    """Where other nodes connect to it, `HOST:PORT`."""
     listen_client: tuple[str, ...] = ()
+    """Where it listens for clients, each `HOST:PORT`; `client_address` if empty."""
     listen_peer: tuple[str, ...] = ()
+    """Where it listens for other nodes; `peer_address` if empty."""
     listen_http: tuple[str, ...] = ()
+    """Where it listens for HTTP; nowhere if empty."""
     unix_socket: UnixSocketSettings | None = None
+    """Where it also listens for clients of its own machine; None for nowhere."""
     members: tuple[Member, ...] = ()
+    """All members of a new cluster, this one included. If the data directory exists, its log names
+    the members, and this list only adds addresses to try."""
     initialize: str | None = None
+    """The id of a new cluster, which this node helps to found if it has no data."""
     join: tuple[str, ...] = ()
+    """Client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data takes its
+    cluster id from them."""
     rejoins: bool = False
+    """A new cluster begins only with all members, and a node without data has itself admitted to a
+    cluster that exists (`life.rejoining`)."""
     patience_s: float = 10.0
+    """Without `rejoins`, how long a new cluster waits for members that do not answer."""
     settings: NodeSettings = NodeSettings()
     tls: TlsSettings | None = None
     exposure: str = ""
+    """The warning about ports that are open without protection; empty if none is."""
     archive: ArchiveSettings | None = None
     memory: Memory = UNKNOWN_MEMORY
+    """How much the process may use; `settings` already fit into it."""
     most_memory: Memory = UNKNOWN_MEMORY
+    """How much it could use if its cgroup had no limit."""
     config_file: str = ""
+    """The file that options were read from; empty if there is none."""
     next_start: NextStart | None = None
+    """Reads the options again; None if they come from no command line."""
     is_embedded: bool = False
+    """Whether the node runs inside a program. Advice then names keywords instead of flags."""
+
+    @property
+    def may_create(self) -> bool:
+        """Whether the node begins without data if its directory has none."""
+        return self.initialize is not None or bool(self.join)
 
     @property
     def client_kind(self) -> str:
@@ -142,12 +119,10 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def client_sockets(self) -> tuple[str, ...]:
-        """Where the node listens for clients."""
         return self.listen_client or tuple(filter(None, [self.client_address]))
 
     @property
     def peer_sockets(self) -> tuple[str, ...]:
-        """Where the node listens for other nodes."""
         return self.listen_peer or (self.peer_address,)
 
     def joining(self, servers: tuple[str, ...]) -> "ServerConfig":
@@ -204,6 +179,9 @@ def _check_kind_of_data(config: ServerConfig, identity: Identity) -> None:
         )
 
 
+# --------------------------------------------------------------------- the environment
+
+
 class OpenDisk(Protocol):
     """Opens a data directory for this process alone."""
 
@@ -219,16 +197,15 @@ def _unchanged(_node: NodeId, address: str) -> str:
 class ServerEnvironment(msgspec.Struct, frozen=True, kw_only=True):
     """The disk, the network and the cgroups of a server; by default the real ones.
 
-    Attributes:
-        open_disk: opens its data directory.
-        connect_address: takes a node and the address of one of its peers, `HOST:PORT`. Returns the
-            address through which the node reaches that peer.
-        read_cgroup_limit: returns the present limit of its cgroups on memory; None for none.
+    `quorate torture` gives a server a disk that fails on command, and connections through proxies.
     """
 
     open_disk: OpenDisk = DirectoryDisk
     connect_address: Callable[[NodeId, str], str] = _unchanged
+    """Takes a node and the address of one of its peers, `HOST:PORT`. Returns the address through
+    which the node reaches that peer."""
     read_cgroup_limit: Callable[[], int | None] = cgroup_limit
+    """Returns the present limit of its cgroups on memory; None for none."""
 
 
 REAL_ENVIRONMENT = ServerEnvironment()

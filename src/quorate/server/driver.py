@@ -53,13 +53,13 @@ class Peers(Protocol):
         """Sends messages, or drops them if there is no link."""
 
     def members_changed(self, membership: Membership) -> None:
-        """Handles the members of the cluster after a change."""
+        """Handles a members' list that is new, or now known to be committed."""
 
     def level_raised(self, level: int) -> None:
         """Handles a rise of the cluster's feature level."""
 
     def log_begun(self) -> None:
-        """Handles the first entry or snapshot of the node."""
+        """Handles the node's first entry or snapshot."""
 
 
 class Log(Protocol):
@@ -67,7 +67,7 @@ class Log(Protocol):
 
     @property
     def raft_state_bytes(self) -> int:
-        """How much Raft state it holds."""
+        """The size of the Raft state on the disk."""
 
     def write(self, write: LogWrite) -> bool:
         """Writes; returns whether the write is durable already. If not, `written` follows."""
@@ -90,23 +90,16 @@ class SnapshotKeeper(Protocol):
 
 
 class Driver:
-    """Runs one node.
+    """Runs one node. `LinkListener` and `SnapshotListener` explain the events that it handles.
 
     Args:
-        loop: the event loop that everything here runs on.
-        peers: the links to other nodes.
-        log: the durable log.
-        snapshots: reads and writes the snapshots on the disk.
         backups: reads the files of backups; `stop` closes it. None if no client asks for any.
         on_failure: called with an error after which the node must not go on. By default the event
             loop reports it.
         save_users: stores the users for the next start.
         save_quarantine: marks the data directory.
-        on_healing: called when an operator has ordered the node to begin again without data.
+        on_healing: called when an operator has asked the node to begin again without data.
         tls: secures the commands that are relayed to other members.
-
-    Attributes:
-        after_turn: set by the program in which the node is embedded, to collect its results.
     """
 
     def __init__(  # noqa: PLR0913 - keywords
@@ -125,6 +118,7 @@ class Driver:
         tls: NodeTls | None = None,
     ) -> None:
         self.after_turn: Callable[[], None] | None = None
+        """Set by the program in which the node is embedded, to collect its results."""
         self._node = node
         self._replica = node.replica
         self._meter = node.meter
@@ -139,7 +133,7 @@ class Driver:
         self._on_healing = on_healing
         self._serving = node.overview.serving
         self._relay = RelayClient(tls, self._relay_answered)
-        self._leadership = LeadershipLog(node.raft)
+        self._leadership = _LeadershipLog(node.raft)
         self._membership = node.raft.membership
         self._settled: Configuration | None = None  # that of `_membership`, once it is committed
         self._clients = Clients(
@@ -159,11 +153,9 @@ class Driver:
 
     @property
     def clients(self) -> Clients:
-        """The clients of this node."""
         return self._clients
 
     def start(self) -> None:
-        """Schedules the first turn."""
         self._schedule_turn()
 
     def stop(self) -> None:
@@ -214,10 +206,9 @@ class Driver:
         self._schedule_turn()
         await future
 
-    # ------------------------------------------------------------------ peers and disk
+    # ------------------------------------------------------------------ as `LinkListener`
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Handles messages of another node."""
         if self._stopped:
             return
         now, needs_turn = monotonic_us(), False
@@ -234,49 +225,42 @@ class Driver:
             self._report_failure(error)
 
     def link_changed(self, peer: NodeId, *, up: bool) -> None:
-        """Notes that a connection with another node, in either direction, was made or lost."""
         if not self._stopped:
             self._replica.link_changed(peer, up=up, now=monotonic_us())
             self._schedule_turn()
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool) -> None:
-        """Notes that a large message to another node is on its way, or was delivered."""
         if not self._stopped:
             self._replica.link_carries(peer, is_carrying=is_carrying, now=monotonic_us())
 
     def sign_of_life(self, peer: NodeId) -> None:
-        """Notes that a part of a large message came from another node, or was received there."""
         if not self._stopped:
             self._replica.sign_of_life(peer, monotonic_us())
 
     def link_made(self, peer: NodeId) -> None:
-        """Notes a connection over which messages to another node go."""
         self._node.overview.link_made(peer)
 
     def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
-        """Notes why there is no connection for messages to another node."""
         self._node.overview.link_failed(peer, failure, is_refused=is_refused)
 
     def peer_announced(self, hello: Hello) -> None:
-        """Notes the hello that another node has just sent."""
         if not self._stopped:
             self._node.peer_announced(hello, wall_clock_ms(), monotonic_us())
 
     def peer_identified(self, peer: NodeId, data_id: str) -> None:
-        """Notes the data directory of another node that was accepted."""
         if not self._stopped:
             self._node.members.identified(peer, data_id)
             self._schedule_turn()
 
     def removed(self) -> None:
-        """Notes that this node was removed from the cluster."""
         if not self._stopped:
             self._node.removed()
             self._schedule_turn()
 
     def acknowledged_by(self, peer: NodeId) -> Acknowledged | None:
-        """Returns what another node has acknowledged to this one, if this one leads."""
         return self._node.raft.acknowledged_by(peer)
+
+    # ------------------------------------------------------------------ the disk
 
     def written(self, number: int) -> None:
         """Notes that a write to the log is durable."""
@@ -284,39 +268,31 @@ class Driver:
             self._persisted(number)
             self._schedule_turn()
 
-    # ------------------------------------------------------------------ snapshots
-
     def part_written(self, stored: StoredSnapshot | None) -> None:
-        """Notes that a part of a snapshot is written; `stored` is given after the last part."""
         if not self._stopped:
             self._replica.snapshot_written(stored, monotonic_us())
             self._schedule_turn()
 
     def part_failed(self) -> None:
-        """Notes that there was no space for a part of a snapshot."""
         if not self._stopped:
             self._replica.snapshot_failed(monotonic_us())
             self._schedule_turn()
 
     def chunk_read(self, envelope: Envelope | None) -> None:
-        """Sends a piece of a snapshot to a follower; None if that snapshot was removed."""
         if envelope is not None and not self._stopped:
             self._peers.send(envelope.to, [envelope.message])
 
     def snapshot_damaged(self, index: int) -> None:
-        """Notes that a snapshot that was to be sent is damaged on the disk."""
         if not self._stopped:
             self._replica.snapshot_damaged(index, monotonic_us())
             self._schedule_turn()
 
     def chunk_written(self, chunk: ReceivedChunk, next_offset: int) -> None:
-        """Notes that a piece of the leader's snapshot is written."""
         if not self._stopped:
             self._replica.chunk_written(chunk, next_offset, monotonic_us())
             self._schedule_turn()
 
     def sections_read(self, sections: list[bytes]) -> bool:
-        """Restores the next sections of a snapshot; returns whether to read more."""
         if self._stopped:
             return False
         try:
@@ -504,7 +480,7 @@ class Driver:
             self._schedule_turn()
 
 
-class LeadershipLog:
+class _LeadershipLog:
     """Logs the leader whenever it has changed."""
 
     def __init__(self, raft: ServerState) -> None:

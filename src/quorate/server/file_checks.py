@@ -44,21 +44,18 @@ PROBE_S = 300.0
 PROBE_AGAIN_S = 3.0
 """The time between probes while a handshake fails because of a certificate."""
 
+PROBE_TIMEOUT_S = 5.0
+
 HANG_S = 30.0
 """A check that takes longer is a problem itself: a start would hang too."""
-
-TIMEOUT_S = 5.0
 
 log = logging.getLogger("quorate")
 
 
 class FileWatch:
-    """The checks of one node.
+    """Repeats the checks of one node, and keeps their results for its status.
 
     Args:
-        node: supplies the members to probe.
-        store: its data directory.
-        tls: None for plain text.
         next_start: None if the options cannot be read again.
         connect_address: returns where to connect in order to reach the address of a peer.
     """
@@ -76,7 +73,7 @@ class FileWatch:
         self._tls = tls
         self._next_start = next_start
         self._connect_address = connect_address
-        self._directory = DataDirectoryCheck(store)
+        self._directory = _DataDirectoryCheck(store)
         self._lacks_users = False
         self._data = RepeatedCheck("the directory", self._find_data_problem)
         self._options = RepeatedCheck("its files", self._find_options_problem)
@@ -153,7 +150,7 @@ class FileWatch:
             peers = [member for member in raft.configuration.members if member.id != raft.me]
             addresses = [self._connect_address(peer.peer_address) for peer in peers]
             results = await asyncio.gather(
-                *(in_background(partial(why_distrusted, context, each)) for each in addresses)
+                *(in_background(partial(_why_distrusted, context, each)) for each in addresses)
             )
             self._distrust = {
                 peer.id: result for peer, result in zip(peers, results, strict=True) if result
@@ -175,10 +172,6 @@ class RepeatedCheck:
     Args:
         files: what the files are called in the message about a check that hangs.
         find_problem: returns the problem, or an empty text. It may block.
-        hang_s: how long a check may take before that is reported as the problem.
-
-    Attributes:
-        problem: the reported problem; empty if there is none.
     """
 
     def __init__(
@@ -189,6 +182,7 @@ class RepeatedCheck:
         self._hang_s = hang_s
         self._has_failed = False
         self.problem = ""
+        """The reported problem; empty if there is none."""
 
     async def run(self) -> None:
         """Checks once, however long that takes."""
@@ -205,6 +199,9 @@ class RepeatedCheck:
         self.problem = problem
 
 
+# --------------------------------------------------------------------- the data directory
+
+
 def why_not_own(directory: Path, own: Identity) -> str:
     """Returns why a start would not find this node's identity in a directory; empty if it would."""
     path = directory / FILE_NAME
@@ -219,7 +216,7 @@ def why_not_own(directory: Path, own: Identity) -> str:
     return f"{path} is an older copy" if found.boot < own.boot else ""
 
 
-class DataDirectoryCheck:
+class _DataDirectoryCheck:
     """Compares the directory with what the store has written. For one thread at a time."""
 
     def __init__(self, store: Store) -> None:
@@ -268,7 +265,10 @@ class DataDirectoryCheck:
         return "" if os.access(path, os.R_OK | os.W_OK) else f"{path} may no longer be opened"
 
 
-def why_distrusted(context: ssl.SSLContext, address: str) -> str:
+# --------------------------------------------------------------------- the peers
+
+
+def _why_distrusted(context: ssl.SSLContext, address: str) -> str:
     """Returns why a new link would fail; empty unless a certificate is the reason.
 
     It blocks. It sends no hello, so the other node's links stay as they are.
@@ -276,7 +276,7 @@ def why_distrusted(context: ssl.SSLContext, address: str) -> str:
     host, port = parse_address(address)
     try:
         with (
-            socket.create_connection((host, port), timeout=TIMEOUT_S) as plain,
+            socket.create_connection((host, port), timeout=PROBE_TIMEOUT_S) as plain,
             context.wrap_socket(plain) as connection,
         ):
             # In TLS 1.3 a client's handshake ends before the server has checked its certificate

@@ -67,7 +67,7 @@ class _Server:
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:
         stop = self._life.stop
-        log_address_advice(running.config, running.node.status())
+        _log_address_advice(running.config, running.node.status())
         asyncio.get_running_loop().set_exception_handler(stop.handle_loop_error)
         with (
             limited_garbage_collection(),
@@ -77,10 +77,39 @@ class _Server:
             yield
 
     def log_start(self, info: NodeInfo) -> None:
-        log_start(self._config, info)
+        """Logs that the node serves: where, and with how much memory."""
+        config, memory = self._config, self._config.memory
+        log.info(
+            "node %d of cluster %s serves clients on %s and peers on %s",
+            config.node,
+            info.cluster_id,
+            info.client_address,
+            info.peer_address,
+        )
+        if (info.client_sockets, info.peer_sockets) != (
+            (info.client_address,),
+            (info.peer_address,),
+        ):
+            listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
+            log.info("it listens on %s for clients and on %s for peers", *listening)
+        if info.unix_socket:
+            log.info("it also serves clients on the Unix socket %s, without TLS", info.unix_socket)
+        if info.tls_mode != "off":
+            log.info("it uses TLS, in the mode `%s`", info.tls_mode)
+        if memory.size:
+            log.info(
+                "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb",
+                memory.size // MIB,
+                memory.source,
+                MemoryPlan(memory.size).max_memory // MIB,
+            )
+        for line in advice_on_speed():
+            log.info(line)
+        if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node has just given its reason
+            log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)
 
 
-def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
+def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     """Logs what the operator has to do so that other nodes can reach this one."""
     is_member = any(member.id == config.node for member in status.members)
     if not is_member and not config.rejoins:
@@ -95,33 +124,3 @@ def log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
     others = [*config.join, *(member.peer_address for member in config.members)]
     if advice := unreachable_reason(status, others):
         log.warning("%s; %s", advice.cause, advice.action)
-
-
-def log_start(config: ServerConfig, info: NodeInfo) -> None:
-    """Logs that the node serves: where, and with how much memory."""
-    memory = config.memory
-    log.info(
-        "node %d of cluster %s serves clients on %s and peers on %s",
-        config.node,
-        info.cluster_id,
-        info.client_address,
-        info.peer_address,
-    )
-    if (info.client_sockets, info.peer_sockets) != ((info.client_address,), (info.peer_address,)):
-        listening = (", ".join(info.client_sockets), ", ".join(info.peer_sockets))
-        log.info("it listens on %s for clients and on %s for peers", *listening)
-    if info.unix_socket:
-        log.info("it also serves clients on the Unix socket %s, without TLS", info.unix_socket)
-    if info.tls_mode != "off":
-        log.info("it uses TLS, in the mode `%s`", info.tls_mode)
-    if memory.size:
-        log.info(
-            "it may use %d MiB of memory (%s), which is enough for a maxmemory of %dmb",
-            memory.size // MIB,
-            memory.source,
-            MemoryPlan(memory.size).max_memory // MIB,
-        )
-    for line in advice_on_speed():
-        log.info(line)
-    if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node has just given its reason
-        log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)

@@ -5,8 +5,9 @@ import pytest
 from tests.cli.fake_servers import fake_servers, member, status
 
 from quorate.raft.configuration import Member, NodeId
-from quorate.server.config import ClusterExistsError, StartError
+from quorate.server.config import StartError
 from quorate.server.life.founding import Inquiry
+from quorate.server.life.rejoining import ClusterExistsError
 
 
 async def ask(**fields):

@@ -76,7 +76,7 @@ def find_below(directory: Path, name: str, depth: int = _MAX_DEPTH) -> list[Path
 
 
 def describe_contents(directory: Path) -> str:
-    """Says what a path holds in place of a node's data; empty if nothing is worth a word."""
+    """Says what a path holds in place of a node's data; empty if it holds nothing notable."""
     if file := _describe_if_file(directory):
         return file
     names = _names(directory)
@@ -93,7 +93,7 @@ def describe_contents(directory: Path) -> str:
 
 
 def describe_incomplete_copy(directory: Path) -> str:
-    """Says so if a directory has a node's log or snapshot without the identity; else empty."""
+    """Describes a directory with a node's log or snapshot but no identity; else empty."""
     names = _names(directory)
     numbered = next(filter(_is_numbered, names), None)
     if numbered is None or IDENTITY_NAME in names:
@@ -102,7 +102,7 @@ def describe_incomplete_copy(directory: Path) -> str:
 
 
 def describe_owner(directory: Path) -> str:
-    """Says so if another user owns the directory or a file, and that is in the way; else empty."""
+    """Names the owner of a directory or file that this user may not use; else empty."""
     files = [directory / name for name in _names(directory) if _is_node_file(name)]
     for path in (directory, *files):
         with contextlib.suppress(OSError):

@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Callable
 from pathlib import Path
 
-PERIOD_S = 1.0
+FREE_SPACE_PERIOD_S = 1.0
 
 
 def directory_name_problem(name: str) -> str:
@@ -43,7 +43,7 @@ def temporary_folder() -> Path:
     """Returns the first writable one of `TMPDIR`, the system's folders and the current folder.
 
     Raises:
-        TemporaryFolderError: there is none.
+        TemporaryFolderError: there is none, as in some containers with a read-only root.
     """
     try:
         return Path(tempfile.gettempdir())
@@ -63,7 +63,7 @@ def free_bytes(directory: str) -> int | None:
 
 
 class FreeSpace:
-    """Measures in a thread, because a network file system that hangs would stop the node."""
+    """Measures free space in a thread: a network file system that hangs would stop the node."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
@@ -83,4 +83,4 @@ def _repeat(reference: "weakref.WeakMethod[Callable[[], None]]") -> None:
     while (work := reference()) is not None:
         work()
         del work
-        threading.Event().wait(PERIOD_S)  # `time.sleep` fails under libfaketime
+        threading.Event().wait(FREE_SPACE_PERIOD_S)  # `time.sleep` fails under libfaketime

@@ -132,7 +132,6 @@ class DirectoryDisk:
     The lock (flock on the directory) ends with the process, however that ends.
 
     Args:
-        path: the directory.
         create: creates the directory and its parents if it does not exist.
         is_read_only: opens files only for reading, so that they need not be writable.
 

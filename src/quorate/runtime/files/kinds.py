@@ -17,12 +17,7 @@ _DOWNLOAD = "a download may have saved an error page in place of the file"
 
 
 class FileKind(enum.Enum):
-    """What a file is.
-
-    Attributes:
-        phrase: the words that follow "it is".
-        advice: the command that takes such a file, or the likely cause; may be empty.
-    """
+    """What a file is."""
 
     EMPTY = "empty", ""
     ZEROS = "blank (it begins with nothing but zeros)", "a crash or a failed copy leaves such files"
@@ -66,7 +61,9 @@ class FileKind(enum.Enum):
 
     def __init__(self, phrase: str, advice: str) -> None:
         self.phrase = phrase
+        """The words that follow "it is"."""
         self.advice = advice
+        """The command that takes such a file, or the likely cause; may be empty."""
 
     @property
     def is_text(self) -> bool:

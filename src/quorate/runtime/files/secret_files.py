@@ -23,11 +23,7 @@ _pipe_lock = threading.Lock()
 
 
 class SecretFileError(ValueError):
-    """A file cannot be read. The text is its name and the cause, and never holds a secret.
-
-    Attributes:
-        is_missing: there is no such file.
-    """
+    """A file cannot be read. The text is its name and the cause, and never holds a secret."""
 
     def __init__(self, name: object, cause: str, *, is_missing: bool = False) -> None:
         super().__init__(f"{name}: {cause}")

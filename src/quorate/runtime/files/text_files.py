@@ -22,12 +22,7 @@ _CTRL_Z = "\x1a"
 
 
 class TextError(ValueError):
-    """A line is not valid text.
-
-    Args:
-        line: its number, from 1.
-        problem: what is wrong with it, and what to do.
-    """
+    """A line, counted from 1, is not valid text; `problem` says why and what to do."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")

@@ -31,18 +31,14 @@ class UnpackError(ValueError):
 
 
 class Unpacked(NamedTuple):
-    """The content of a file.
-
-    Attributes:
-        stream: the bytes from the first one on; the file itself if that is seekable and not
-            compressed. Reading raises `UnpackError`; checksums are verified at the end.
-        kind: the kind of those bytes.
-        compressions: the layers that were removed, the outermost first.
-    """
+    """The content of a file."""
 
     stream: IO[bytes]
+    """The bytes from the first one on; the file itself if that is seekable and not compressed.
+    Reading raises `UnpackError`; checksums are verified at the end."""
     kind: FileKind
     compressions: tuple[FileKind, ...]
+    """The layers that were removed, the outermost first."""
 
     def describe(self) -> str:
         """Returns the words that follow "it is", with the command that takes such a file."""
@@ -50,17 +46,14 @@ class Unpacked(NamedTuple):
 
 
 class PackedFile(NamedTuple):
-    """A regular file within a tar or zip file.
-
-    Attributes:
-        name: its path as it was stored, which may be absolute or contain `..`.
-        stream: its bytes, until the next file is taken. Reading raises `UnpackError`.
-        modified_s: the Unix time of its last change.
-    """
+    """A regular file within a tar or zip file."""
 
     name: str
+    """Its path as it was stored, which may be absolute or contain `..`."""
     stream: IO[bytes]
+    """Its bytes, until the next file is taken. Reading raises `UnpackError`."""
     modified_s: float
+    """The Unix time of its last change."""
 
     @property
     def path(self) -> Path:

@@ -36,9 +36,9 @@ def is_free(port: int) -> bool:
 
 def becomes_free(port: int, *, within_s: float) -> bool:
     """Whether a server can listen on this port within a time limit."""
-    give_up_at = time.monotonic() + within_s
+    deadline_s = time.monotonic() + within_s
     while not is_free(port):
-        if time.monotonic() >= give_up_at:
+        if time.monotonic() >= deadline_s:
             return False
         time.sleep(_POLL_S)
     return True

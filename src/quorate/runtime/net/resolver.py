@@ -46,15 +46,12 @@ class HostAddress(NamedTuple):
 
 
 class HostAddresses(NamedTuple):
-    """The addresses of a host.
-
-    Attributes:
-        addresses: at least one, in the order in which the system prefers them.
-        problem: why these are the answer to an earlier look-up; empty if they are new.
-    """
+    """The addresses of a host."""
 
     addresses: tuple[HostAddress, ...]
+    """At least one, in the order in which the system prefers them."""
     problem: str = ""
+    """Why these are the answer to an earlier look-up; empty if they are new."""
 
 
 async def find(host: str, *, timeout_s: float, seen_at: str = "") -> HostAddresses:

@@ -61,12 +61,6 @@ def keep_alive(
     Otherwise the system would retransmit it for a quarter of an hour.
 
     On Linux connections inherit these options from the listening socket (`tcp(7)`).
-
-    Args:
-        connection: the socket.
-        idle_s: how long the connection is idle before it is probed.
-        interval_s: the pause between two probes.
-        probes: how many unanswered probes end the connection.
     """
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, _IDLE, idle_s)

@@ -14,17 +14,14 @@ _REPORT_PERIOD_S = 15.0
 
 
 class Patience(NamedTuple):
-    """How long one request is repeated, counted from its first failure.
-
-    Attributes:
-        timeout_s: the time for a server that has answered before.
-        first_contact_s: the time for a server that has never answered; its address may be wrong.
-        report: receives a line about the wait, from any thread.
-    """
+    """How long one request is repeated, counted from its first failure."""
 
     timeout_s: float = 0.0
+    """The time for a server that has answered before."""
     first_contact_s: float = 0.0
+    """The time for a server that has never answered; its address may be wrong."""
     report: Callable[[str], None] = lambda _text: None
+    """Receives a line about the wait, from any thread."""
 
 
 NO_PATIENCE = Patience()
@@ -59,8 +56,6 @@ class RequestRetries:
         """Counts a failure, and sleeps until the next attempt; returns False if there is none.
 
         Args:
-            failure: why the attempt has failed.
-            timeout_s: how long to go on after the first failure.
             max_attempts: the operator's limit, which replaces `timeout_s`.
         """
         self._failures += 1

@@ -86,7 +86,7 @@ class S3Store:
     def __init__(self, bucket: str, prefix: str, patience: Patience) -> None:
         self._bucket = bucket
         self._prefix = prefix
-        self._client = LazyClient()
+        self._client = _LazyClient()
         self._patience = patience
         self._waits = WaitReporter(patience.report)
         self._has_answered = False
@@ -334,7 +334,6 @@ class _BufferedObject:
     """A `Readable` for one thread. It reads ahead, because each request is slow.
 
     Args:
-        size: the size of the object.
         beginning: its first bytes, as many as are known.
         fetch: returns exactly the bytes from its first argument up to its second.
     """
@@ -359,18 +358,19 @@ class _BufferedObject:
         return b"".join(pieces)
 
 
-class LazyClient:
+# --------------------------------------------------------------------- the setup of boto3
+
+
+class _LazyClient:
     """Makes one client for all threads at its first use: finding credentials may need a request.
 
     The client makes one attempt at each request. The store repeats it: botocore would wait in
     silence, and does not repeat a download that breaks off after its headers.
-
-    Attributes:
-        max_attempts: `AWS_MAX_ATTEMPTS`, or `max_attempts` of the profile; known after `get`.
     """
 
     def __init__(self) -> None:
         self.max_attempts: int | None = None
+        """`AWS_MAX_ATTEMPTS`, or `max_attempts` of the profile; known after `get`."""
         self._lock = threading.Lock()
         self._session: boto3.Session | None = None
         self._client: Client = None

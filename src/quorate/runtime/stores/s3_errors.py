@@ -153,7 +153,6 @@ def explained(error: Exception, *, endpoint_url: str, permission: str) -> str:
     """Returns cause and advice for one of `FAILURES`, as the end of a message.
 
     Args:
-        error: what was raised.
         endpoint_url: the server's address; empty if the settings gave none.
         permission: what the request needs, such as `s3:PutObject`.
     """

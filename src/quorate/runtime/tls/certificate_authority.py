@@ -63,14 +63,12 @@ class CertificateAuthority:
 
     Args:
         directory: holds an authority that `create` has made.
-
-    Attributes:
-        ca: the file of the authority's own certificate.
     """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.ca = directory / "ca.crt"
+        """The file of the authority's own certificate."""
         self._crl = directory / "ca.crl"
         trusted = _read(self.ca, x509.load_pem_x509_certificates)  # two, during a change
         self._key = _read(directory / "ca.key", _parse_key)

@@ -22,7 +22,7 @@ from quorate.runtime.tls.failures import Distrust, advice_on_distrust
 from quorate.runtime.tls.loading import Block
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
 
-DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
+_DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
 """What `cryptography` raises for a damaged file. It parses a name only when that is used."""
 
 # Some old roots in the usual bundles have the serial number 0, which an operator cannot change.
@@ -49,7 +49,7 @@ def parse_certificates(path: Path, blocks: Iterable[Block]) -> list[x509.Certifi
         for held in certificates:  # shows damage in the parts that are parsed at their first use
             _ = held.subject.rfc4514_string(), held.issuer.rfc4514_string()
             _ = held.not_valid_before_utc, held.not_valid_after_utc
-    except DAMAGE as error:
+    except _DAMAGE as error:
         raise CertificateError(f"{path} has a damaged certificate: copy the file again") from error
     return certificates
 
@@ -69,7 +69,7 @@ def parse_revocations(path: Path, blocks: Iterable[Block]) -> list[x509.Certific
         for held in lists:
             _ = held.issuer.rfc4514_string(), held.last_update_utc, held.next_update_utc
             _ = [entry.serial_number for entry in held]
-    except DAMAGE as error:
+    except _DAMAGE as error:
         raise CertificateError(
             f"{path} has to hold lists of revocations of version 2, and one is older or damaged. "
             "`openssl ca` writes version 2 if its configuration has `crlnumber`"
@@ -102,6 +102,9 @@ def _signs(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     except (ValueError, TypeError, UnsupportedAlgorithm):  # OpenSSL knows more algorithms
         pass
     return True
+
+
+# --------------------------------------------------------------------- expiry
 
 
 def certificate_statuses(
@@ -173,6 +176,9 @@ def _status(
     )
 
 
+# --------------------------------------------------------------------- mistakes
+
+
 class Diagnosis:
     """Explains why a certificate of this node is refused.
 
@@ -180,7 +186,6 @@ class Diagnosis:
         cert: the file of `presented`.
         presented: the certificate, followed by the others of its file.
         ca: the file of `trusted`.
-        trusted: the authorities that it was checked against.
         is_public: only clients see the certificate, so it needs no clientAuth.
     """
 
@@ -292,7 +297,7 @@ def _extension(held: x509.Certificate, kind: type[_Extension]) -> _Extension | N
         x509.ExtensionNotFound,
         x509.DuplicateExtension,
         x509.UnsupportedGeneralNameType,
-        *DAMAGE,
+        *_DAMAGE,
     ):
         return None
 

@@ -29,30 +29,24 @@ from quorate.wire.peer_certificate import Certificate, Serial
 
 
 class TlsContexts(NamedTuple):
-    """The contexts and facts from one reading of the files.
-
-    Attributes:
-        from_clients: accepts clients.
-        from_nodes: accepts other nodes at the client port; `from_clients` itself if there is no
-            public certificate.
-        from_browsers: accepts clients of the HTTP port, also without a certificate.
-        from_peers: accepts other nodes.
-        to_peers: connects to other nodes. It checks no name: see `wire.peer_certificate`.
-        as_client: connects to the client ports of other nodes.
-        own: the certificate of this node.
-        revoked: the serial numbers of revoked certificates.
-        statuses: when each certificate expires, that of this node first.
-    """
+    """The contexts and facts from one reading of the files."""
 
     from_clients: ssl.SSLContext
     from_nodes: ssl.SSLContext
+    """Accepts other nodes at the client port; `from_clients` itself if there is no public
+    certificate."""
     from_browsers: ssl.SSLContext
+    """Accepts clients of the HTTP port, also without a certificate."""
     from_peers: ssl.SSLContext
     to_peers: ssl.SSLContext
+    """Connects to other nodes. It checks no name: see `wire.peer_certificate`."""
     as_client: ssl.SSLContext
+    """Connects to the client ports of other nodes."""
     own: Certificate
+    """The certificate of this node."""
     revoked: frozenset[Serial]
     statuses: tuple[CertificateStatus, ...]
+    """When each certificate expires, that of this node first."""
 
 
 class _Presented(NamedTuple):

@@ -34,9 +34,9 @@ _JAVA_KEY_STORES = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 _USUAL_SUFFIXES = {".crt", ".cer", ".key", ".pem", ".der", ".crl", ".p12", ".pfx", ".p7b"}
 _MAX_NAMED_FILES = 12
 
-ENCRYPTED_KEY = "ENCRYPTED PRIVATE KEY"
+_ENCRYPTED_KEY = "ENCRYPTED PRIVATE KEY"
 _CERTIFICATES = ("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_KEYS = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "DSA PRIVATE KEY", ENCRYPTED_KEY)
+_KEYS = ("PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY", "DSA PRIVATE KEY", _ENCRYPTED_KEY)
 _REVOCATION_LISTS = ("X509 CRL",)
 _MEANINGS = {
     **dict.fromkeys(_CERTIFICATES, "a certificate"),
@@ -61,6 +61,9 @@ _TOO_WEAK = {
     "CA_KEY_TOO_SMALL": "the key of an authority in it is too short. RSA needs 2048 bits",
     "CA_MD_TOO_WEAK": "it is signed with SHA-1 or MD5. Have it signed with SHA-256",
 }
+
+
+# --------------------------------------------------------------------- taking a file apart
 
 
 class Block(NamedTuple):
@@ -155,7 +158,7 @@ def _pem_blocks(path: Path, text: bytes) -> Iterator[Block]:
         if end is None or end.groups() != (b"END", begin[2]):
             problem = "has no END line"
         elif _ENCRYPTION_HEADER in (body := text[begin.end() : end.start()]):
-            yield Block(ENCRYPTED_KEY, b"")
+            yield Block(_ENCRYPTED_KEY, b"")
             continue
         elif der := _from_base64(body):
             yield Block(label, der)
@@ -195,16 +198,16 @@ def _other_files(missing: Path) -> str:
     return f". Its folder has {', '.join(names[:_MAX_NAMED_FILES])}{more}" if names else ""
 
 
-class Trust(NamedTuple):
-    """The authorities that one side trusts, and their lists of revocations.
+# --------------------------------------------------------------------- filling a context
 
-    Attributes:
-        authorities: None for those of the system.
-        revocations: None if revocations are not checked.
-    """
+
+class Trust(NamedTuple):
+    """The authorities that one side trusts, and their lists of revocations."""
 
     authorities: PemFile | None
+    """None for those of the system."""
     revocations: PemFile | None
+    """None if revocations are not checked."""
 
     @classmethod
     def read(cls, ca: Path | None, crl: Path | None) -> Self:
@@ -241,16 +244,12 @@ def _trust(context: ssl.SSLContext, path: Path, blocks: Iterable[Block]) -> None
 
 
 class KeyPair(NamedTuple):
-    """A private key with its certificate.
-
-    Attributes:
-        path: the file of the certificates.
-        chain: the certificate of the key, followed by the others of that file.
-        key: the private key.
-    """
+    """A private key with its certificate."""
 
     path: Path
+    """The file of the certificates."""
     chain: Sequence[Block]
+    """The certificate of the key, followed by the others of that file."""
     key: Block
 
     @classmethod
@@ -297,7 +296,7 @@ def _key_in(file: PemFile, *, is_alone: bool) -> Block:
     if not file.keys:
         advice = ". Name the file of its private key too" if is_alone else ""
         raise CertificateError(f"{file.path} holds no private key: {file.describe()}{advice}")
-    if file.keys[0].label == ENCRYPTED_KEY:  # OpenSSL would ask at the terminal
+    if file.keys[0].label == _ENCRYPTED_KEY:  # OpenSSL would ask at the terminal
         raise CertificateError(
             f"{file.path} has a pass phrase: remove it with `openssl pkey -in "
             f"{shlex.quote(str(file.path))} -out FILE`"

@@ -29,17 +29,14 @@ class TlsSession:
     """One end of a connection. After an `ssl.SSLError`, send `take_output` and close it.
 
     Args:
-        context: a server's or a client's TLS context.
         server_hostname: the name that a client expects in the certificate.
-
-    Attributes:
-        is_established: the handshake is over.
-        has_ended: the other side has said that it sends no more.
     """
 
     def __init__(self, context: ssl.SSLContext, server_hostname: str | None = None) -> None:
         self.is_established = False
+        """The handshake is over."""
         self.has_ended = False
+        """The other side has said that it sends no more."""
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         is_server = server_hostname is None and context.protocol == ssl.PROTOCOL_TLS_SERVER

@@ -21,7 +21,6 @@ from quorate.server.archiving.losses import LossWatch, MemoryKeeper
 from quorate.server.config import DEFAULT_PERIOD_S, ArchiveSettings
 from quorate.storage.store import Store
 
-log = logging.getLogger("quorate")
 WRITER_LISTING_S = 10.0
 """After this time the writer notices a second one, or that the archive has lost its end."""
 IDLE_LISTING_S = 60.0
@@ -31,16 +30,11 @@ FINAL_WRITE_TIMEOUT_S = 3.0
 
 _POLL_S = 0.1
 
+log = logging.getLogger("quorate")
+
 
 class Archiver:
-    """Keeps the archive up to date with one node, between `start` and `stop`.
-
-    Args:
-        settings: the options of the archive.
-        node: the node whose log is copied, and held until it is copied.
-        store: its data directory.
-        keeper: holds the node's record of the archive.
-    """
+    """Keeps the archive up to date with one node, between `start` and `stop`."""
 
     def __init__(
         self, settings: ArchiveSettings, node: Node, store: Store, keeper: MemoryKeeper
@@ -84,7 +78,6 @@ class Archiver:
             self._snapshots.task.cancel()
 
     def status(self) -> ArchiveStatus:
-        """Describes the archive as this node knows it."""
         memory = self._keeper.memory
         kinds = (self._rounds, self._snapshots.copies, self._snapshots.removals)
         failed = next((each for each in kinds if each.error), self._rounds)

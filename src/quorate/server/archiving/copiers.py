@@ -32,10 +32,10 @@ MAX_HOLD_FOR_LOST_BYTES = 128 * 1024 * 1024
 _PAUSE_PER_PIECE_US = 100_000
 """The pause between two listings of all pieces after the newest snapshot grows by this much."""
 STANDBY_S = 5.0
-"""How long another node leaves entries to the writer at that period, at least; also the writer's
-pause after a failure."""
+"""The least time for which a standby leaves entries to the writer, at the default period. Also the
+writer's pause after a failure."""
 
-_PAUSE_S = 2 * STANDBY_S
+_SNAPSHOT_PAUSE_S = 2 * STANDBY_S
 _SLOW_COPY_BYTES_PER_S = 1024 * 1024
 """A standby waits as long as the writer would need for a copy at this speed."""
 
@@ -46,13 +46,6 @@ class LogCopier:
     """Compares the log of one node with the archive. One of its coroutines runs at a time.
 
     The coroutines raise `ArchiveError`.
-
-    Attributes:
-        archive: the archive of the node's cluster.
-        writer: what identifies this node in the names of objects.
-        clock: supplies Unix times for the entries of feature level 1, which have none.
-        view: what is known of the archive.
-        is_writer: whether this node writes; `list` clears it if another one does.
     """
 
     def __init__(
@@ -63,9 +56,13 @@ class LogCopier:
         self._hold_for_lost_bytes = min(hold_bytes, MAX_HOLD_FOR_LOST_BYTES) * 3 // 4
         self.archive = archive
         self.writer = writer_of(data_id)
+        """What identifies this node in the names of objects."""
         self.clock = ClockComparison(node.raft)
+        """Supplies Unix times for the entries of feature level 1, which have none."""
         self.view = ArchiveView()
+        """What is known of the archive."""
         self.is_writer = False
+        """Whether this node writes; `list` clears it if another one does."""
         self._replica, self._raft = node.replica, node.raft
         self._bookmark: Bookmark | None = None
         self._logged_at_listing = 0
@@ -209,35 +206,25 @@ class LogCopier:
 
 
 class SnapshotCopier:
-    """Copies one snapshot at a time.
-
-    Args:
-        log_copier: supplies the archive and the current view of it.
-        node: takes snapshots.
-        snapshots: the snapshots on the node's disk.
-        keep_ms: points in time of this age stay restorable; None to remove nothing.
-
-    Attributes:
-        task: the copy that is under way.
-        copies: the attempts to copy a snapshot.
-        removals: the attempts to remove old objects.
-    """
+    """Copies one snapshot at a time."""
 
     def __init__(
         self, log_copier: LogCopier, node: Node, snapshots: Snapshots, *, keep_ms: int | None
     ) -> None:
         self.task: asyncio.Task[None] | None = None
+        """The copy that is under way."""
         self._log = log_copier
         self._replica = node.replica
         self._snapshots = snapshots
         self._keep_ms = keep_ms
         self.copies = RepeatedWork("snapshot")
         self.removals = RepeatedWork("removal")
+        """The attempts to remove objects that no point in time within `keep_ms` needs."""
         self._broken_since_s: float | None = None
 
     async def begin_if_due(self, now_s: float) -> None:
         """Begins a copy if the archive needs one, or has the node take a snapshot for it."""
-        if self.task is not None or not self._is_own_duty(now_s):
+        if self.task is not None or not self._is_responsible(now_s):
             return
         newest, view = self._snapshots.newest, self._log.view
         log_start = self._replica.raft.log_start.index
@@ -254,7 +241,7 @@ class SnapshotCopier:
         elif view.has_many_pieces:
             self._request_snapshot()
 
-    def _is_own_duty(self, now_s: float) -> bool:
+    def _is_responsible(self, now_s: float) -> bool:
         """Whether this node is the writer, or has waited too long for the writer's snapshot.
 
         Without new entries, no node would otherwise notice that the writer has failed.
@@ -268,7 +255,7 @@ class SnapshotCopier:
             self._broken_since_s = now_s
         newest = self._snapshots.newest
         copy_s = 0 if newest is None else newest.size / _SLOW_COPY_BYTES_PER_S
-        return self._log.is_writer or now_s >= self._broken_since_s + _PAUSE_S + copy_s
+        return self._log.is_writer or now_s >= self._broken_since_s + _SNAPSHOT_PAUSE_S + copy_s
 
     def _request_snapshot(self) -> None:
         taker = self._replica.taker
@@ -277,7 +264,7 @@ class SnapshotCopier:
 
     async def _copy_and_remove(self, file: File, name: str) -> None:
         if not await self.copies.run(self._copy(file, name)):
-            await asyncio.sleep(_PAUSE_S)
+            await asyncio.sleep(_SNAPSHOT_PAUSE_S)
         elif self._keep_ms is not None:
             await self.removals.run(self._remove_old(self._keep_ms))
         self.task = None
@@ -311,18 +298,13 @@ class SnapshotCopier:
 
 
 class RepeatedWork:
-    """One kind of work, and how its last attempt has ended.
-
-    Args:
-        name: the name of the work, for `ArchiveStatus.failed_work`.
-
-    Attributes:
-        error: why the last attempt has failed; empty if it has not.
-    """
+    """One kind of work that is repeated until it succeeds. Its failures become findings."""
 
     def __init__(self, name: str) -> None:
         self.name = name
+        """As in `ArchiveStatus.failed_work`."""
         self.error = ""
+        """Why the last attempt has failed; empty if it has not."""
 
     async def run(self, work: Awaitable[None]) -> bool:
         """Returns whether the work has succeeded."""

@@ -35,14 +35,7 @@ log = logging.getLogger("quorate")
 
 
 class MemoryKeeper:
-    """Saves the memory in the background, between `start` and `stop`. Every node has one.
-
-    Args:
-        disk: the data directory.
-
-    Attributes:
-        former_location: the location of an archive that the node no longer writes; else empty.
-    """
+    """Saves the memory in the background, between `start` and `stop`. Every node has one."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -53,6 +46,7 @@ class MemoryKeeper:
             log.warning("%s: the node cannot tell whether its archive has lost objects", error)
         self._memory = self._saved
         self.former_location = "" if self._saved is None else self._saved.location
+        """The location of an archive that the node no longer writes; else empty."""
         self._is_due = asyncio.Event()
         self._is_stopping = False
         self._task: asyncio.Task[None]

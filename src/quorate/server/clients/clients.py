@@ -90,7 +90,7 @@ class Clients:
         self._on_event = on_event
         self._clients: dict[int, ClientConnection] = {}
         self._paused: dict[int, ClientConnection] = {}
-        self._output = ClientOutput(gateway, self._clients, on_event)
+        self._output = _ClientOutput(gateway, self._clients, on_event)
         self._evicted = 0
         self._evictions_logged_us = -EVICTION_LOG_PERIOD_US
         self._read_buffer = self._offered = memoryview(bytearray(READ_BYTES))
@@ -158,7 +158,6 @@ class Clients:
         self._output.set_unsent(connection, size)
 
     def is_unauthenticated(self, connection: int) -> bool:
-        """Whether a client has yet to log in."""
         return self._gateway.clients.is_unauthenticated(connection)
 
     def progressed(self, connection: int) -> None:
@@ -434,35 +433,23 @@ def _size_of_chunk(part: memoryview) -> int:
 
 @dataclass(slots=True)
 class _Delayed:
-    """Replies that wait for the next turn, because the first of them is large.
-
-    Attributes:
-        replies: the replies, in order.
-        end: if set, closes the connection after the replies.
-    """
+    """Replies that wait for the next turn, because the first of them is large."""
 
     replies: list[bytes] = field(default_factory=list)
     end: Callable[[], None] | None = None
+    """If set, closes the connection after the replies."""
 
 
-class ClientOutput:
-    """What one node sends to its clients.
-
-    Args:
-        gateway: learns how much is unsent.
-        clients: the open connections, by id.
-        on_event: called when another turn is needed.
-
-    Attributes:
-        delayed: the replies that wait for the next turn, by connection; read-only.
-        slow_readers: the connections with replies that their sockets have not taken; read-only.
-    """
+class _ClientOutput:
+    """Sends the replies of each turn, and reports the progress of slow readers to the node."""
 
     def __init__(
         self, gateway: Gateway, clients: dict[int, ClientConnection], on_event: Callable[[], None]
     ) -> None:
         self.delayed: dict[int, _Delayed] = {}
+        """The replies that wait for the next turn, by connection; read-only."""
         self.slow_readers: dict[int, ClientConnection] = {}
+        """The connections with replies that their sockets have not taken; read-only."""
         self._gateway = gateway
         self._clients = clients
         self._on_event = on_event

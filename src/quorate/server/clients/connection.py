@@ -5,13 +5,14 @@ import os
 import ssl
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from quorate.protocol.addresses import unix_address
 from quorate.runtime.tls.session import TlsSession
 from quorate.server.clients.clients import Clients
 from quorate.server.clients.read_ahead import ReadAhead
 from quorate.server.clients.spool import SpoolSpace
+from quorate.server.ports.listening import shown_address
 from quorate.wire.peer_link import TLS_FIRST_BYTE
 
 LINGER_S = 1.0
@@ -33,8 +34,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
     """Passes a client's input to `Clients`, which sends the replies.
 
     Args:
-        clients: handles the input of all clients of the node.
-        space: buffers input that the node cannot take yet.
         tls: the session of this connection, after its handshake; None for plain text.
     """
 
@@ -56,7 +55,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
     # ------------------------------------------------------------------ events of the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Opens a connection of the node."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._replies = ReplyWriter(self._transport, self._tls)
         # So that the transport reports all that it holds: the node counts it for all its clients.
@@ -74,14 +72,12 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._decrypt(self._tls, data)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
-        """Returns where to read to."""
         buffer = self._clients.read_buffer()
         if self._read_ahead is not None:
             buffer = self._read_ahead.limit(buffer)
         return buffer if self._tls is None else buffer[:TLS_READ_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Passes on what was read."""
         if self._is_closing:
             return
         if self._has_sent_plain_text:
@@ -135,11 +131,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._clients.data(self._connection, len(data))
 
     def eof_received(self) -> bool:
-        """Keeps the connection open until pending commands are answered: the client may read.
-
-        Returns:
-            True, or else the transport would close at once.
-        """
+        """Keeps the connection open until pending commands are answered: the client may read."""
         self._has_sent_eof = True
         if self._read_ahead is not None:
             self._read_ahead.end_input()
@@ -147,7 +139,7 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self.close_when_sent()
         else:
             self._end_input()
-        return True
+        return True  # or the transport would close at once
 
     def pause_writing(self) -> None:
         """Stops writing until the socket has taken what the transport has."""
@@ -172,24 +164,21 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._clients.refuse_rest(self._connection, _addresses(self._transport)[0])
 
     def resume_writing(self) -> None:
-        """Resumes writing, and reports what is still unsent."""
         if self._read_ahead is not None:
             self._read_ahead.replies_moved()
         self._replies.resume()
         self._clients.unsent(self._connection, self._replies.held_bytes)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Drops the unsent replies and closes the connection of the node."""
         self._begin_closing()
         if self._linger is not None:
             self._linger.cancel()
         self._replies.drop()
         self._clients.lost(self._connection)
 
-    # ------------------------------------------------------------------ actions
+    # ------------------------------------------------------------------ as `ClientConnection`
 
     def send(self, data: bytes) -> None:
-        """Sends replies."""
         self._replies.write(data)
         held = self._replies.held_bytes
         if held:
@@ -201,7 +190,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
         return self._replies.held_bytes
 
     def close_when_sent(self) -> None:
-        """Closes the connection after the last reply."""
         self._begin_closing()
         self._transport.pause_reading()
         self._replies.end_with(self._transport.close)
@@ -225,7 +213,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
         self._linger = loop.call_later(LINGER_S, self.close_when_sent)
 
     def abort(self) -> None:
-        """Closes the connection at once."""
         self._begin_closing()
         self._replies.drop()
         self._transport.abort()
@@ -237,7 +224,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._read_ahead = None
 
     def pause_reading(self) -> None:
-        """Stops reading from the client."""
         self._is_reading_paused = True
         if self._read_ahead is not None:
             self._read_ahead.pause()
@@ -245,7 +231,6 @@ class ClientProtocol(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
-        """Resumes reading from the client."""
         self._is_reading_paused = False
         if self._tls is not None and self._tls.has_ended:
             asyncio.get_running_loop().call_soon(self._end_input)
@@ -261,14 +246,6 @@ def _addresses(transport: asyncio.BaseTransport) -> tuple[str, str]:
     if isinstance(own, str):  # a Unix socket, whose clients have no address of their own
         return unix_address(own), unix_address(own)
     return shown_address(transport.get_extra_info("peername")), shown_address(own)
-
-
-def shown_address(address: tuple[Any, ...] | None) -> str:
-    """Returns an address of a socket as `HOST:PORT`. One of IPv6 has four parts."""
-    if not address:
-        return ""
-    host, port = address[:2]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 class ReplyWriter:
@@ -339,7 +316,6 @@ class ReplyWriter:
             self._finish(end)
 
     def drop(self) -> None:
-        """Drops everything that is unsent."""
         self._descriptor = None
         self._pieces.clear()
         self._uncut.clear()

@@ -17,7 +17,7 @@ STALLED_AFTER_S = 0.1
 """A client counts as not reading when its socket has taken no reply for this time."""
 REFUSE_AFTER_S = 1.0
 """How long such a client waits for room in the spool. It is well below the timeouts of clients."""
-EXCUSED_S = 10.0
+SENDING_GRACE_S = 10.0
 """For this time, sending counts as progress of such a client. Others may need its replies' memory.
 
 The time restarts whenever the node is slower than the client, until the spool has overflowed.
@@ -27,9 +27,9 @@ The time restarts whenever the node is slower than the client, until the spool h
 class ReadAhead:
     """Decides whether the socket of one client is read, once the client has left replies unread.
 
+    It is the client's `SpoolHolder`.
+
     Args:
-        connection: the id of the client's connection.
-        space: the memory and the file that all spools share.
         is_node_ready: whether the node takes input of this client.
         pass_on: gives input to the node.
         on_drained: called when the node has received all input, and would take more.
@@ -58,7 +58,7 @@ class ReadAhead:
         self._on_overflow = on_overflow
         self._loop = asyncio.get_running_loop()
         self._spool = Spool(space, self._feed)
-        self._excused_until = 0.0
+        self._grace_until = 0.0
         self._has_overflowed = False
         self._stall_timer: asyncio.TimerHandle | None = None
         self._refusal_timer: asyncio.TimerHandle | None = None
@@ -79,14 +79,12 @@ class ReadAhead:
 
     @property
     def is_idle(self) -> bool:
-        """See `SpoolHolder`."""
         is_quiet = self._loop.time() - self._active_at >= REFUSE_AFTER_S
         if not (is_quiet and self._is_stalled) or self._transport.is_closing():
             return False
         return not self._is_waiting_to_send()
 
     def overflow(self) -> None:
-        """See `SpoolHolder`."""
         self._has_overflowed = True
         self._space.holders.discard(self)
         self._on_overflow()
@@ -106,7 +104,7 @@ class ReadAhead:
             self._spool.add(data)
             self._clients.set_spooling(self._connection, is_spooling=self.has_input)
             self._transport.pause_reading()  # or uvloop would read on, and take all the room
-            self._loop.call_soon(self._regulate)
+            self._loop.call_soon(self._update_reading)
 
     def end_input(self) -> None:
         """Stops reading the socket, because the client has ended its stream."""
@@ -125,12 +123,12 @@ class ReadAhead:
             self._stall_timer.cancel()
         self._stall_timer = None
         self._space.filling.discard(self._spool)
-        self._regulate()
+        self._update_reading()
 
     def pause(self) -> None:
         """Gives the node no more input."""
         self._is_node_ready = False
-        self._regulate()
+        self._update_reading()
 
     def resume(self) -> None:
         """Gives the node input again."""
@@ -142,7 +140,7 @@ class ReadAhead:
         self._is_closed = True
         self._spool.clear()
         self._space.holders.discard(self)
-        self._space.stop_waiting(self._regulate)
+        self._space.stop_waiting(self._update_reading)
         self._cancel_refusal()
         self.replies_moved()
 
@@ -157,15 +155,15 @@ class ReadAhead:
     def _stall(self) -> None:
         if not self._clients.is_unauthenticated(self._connection):
             self._space.filling.add(self._spool)
-            self._excused_until = self._loop.time() + EXCUSED_S
-            self._regulate()
+            self._grace_until = self._loop.time() + SENDING_GRACE_S
+            self._update_reading()
 
     def _report_progress(self, size: int) -> None:
         now, is_waiting = self._loop.time(), self._is_waiting_to_send()
         if is_waiting and not self._has_overflowed:
-            self._excused_until = now + EXCUSED_S
+            self._grace_until = now + SENDING_GRACE_S
         self._unreported_bytes += size
-        if now < self._excused_until and (is_waiting or self._unreported_bytes >= BLOCK_BYTES):
+        if now < self._grace_until and (is_waiting or self._unreported_bytes >= BLOCK_BYTES):
             self._unreported_bytes = 0
             self._clients.progressed(self._connection)
 
@@ -183,9 +181,9 @@ class ReadAhead:
             self._on_drained()
         elif self._is_node_ready:
             self._loop.call_soon(self._feed)
-        self._regulate()
+        self._update_reading()
 
-    def _regulate(self) -> None:
+    def _update_reading(self) -> None:
         if self._is_closed or self._has_input_ended:
             return
         if self._is_direct or (self._is_stalled and self._space.has_room):
@@ -196,7 +194,7 @@ class ReadAhead:
         if not self._is_stalled:
             self._cancel_refusal()
             return
-        self._space.wait_for_room(self._regulate)
+        self._space.wait_for_room(self._update_reading)
         if self._refusal_timer is None:
             self._schedule_refusal()
 

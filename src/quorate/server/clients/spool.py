@@ -40,8 +40,8 @@ REFUSAL = encode_error(
     "ERR", "pipeline exceeds maximum allowed size: not executed. Read replies while you send"
 )
 QUIET_US = 200_000
-"""When no input has come for this time, the pipeline is taken to be complete."""
-LONGEST_US = 5_000_000
+"""When no input has come for this time, a refused pipeline is taken to be complete."""
+LONGEST_REFUSAL_US = 5_000_000
 """After this time of refusing, the connection ends as soon as all its commands have replies."""
 _ERRORS_AT_A_TIME = 512
 
@@ -54,9 +54,9 @@ class _File:
         self._file: IO[bytes] | None = None
         self._allowed_bytes = 0
 
-    def write(self, place: int, data: bytes) -> bool:
+    def write(self, slot: int, data: bytes) -> bool:
         """Returns whether the block was written. The file takes at most half of the spare space."""
-        offset = place * BLOCK_BYTES
+        offset = slot * BLOCK_BYTES
         if offset >= self._allowed_bytes:
             spare = (free_bytes(self._directory) or 0) - LOG_RESERVE_BYTES - resident_bytes()
             if offset + _GROWTH_BYTES > spare:
@@ -69,10 +69,10 @@ class _File:
         except OSError:
             return False
 
-    def read(self, place: int, start: int, size: int) -> bytes:
+    def read(self, slot: int, start: int, size: int) -> bytes:
         assert self._file is not None
         try:
-            return os.pread(self._file.fileno(), size, place * BLOCK_BYTES + start)
+            return os.pread(self._file.fileno(), size, slot * BLOCK_BYTES + start)
         except OSError as error:
             raise StorageError(f"cannot read a file in {self._directory}: {error}") from error
 
@@ -85,22 +85,17 @@ class _File:
 
 @dataclass(slots=True, eq=False)
 class _Block:
-    """A part of one client's input.
-
-    Attributes:
-        size: its length in bytes.
-        data: None while it is only in the file.
-        place: its block number in the file, if it has one.
-        taken: how many of its bytes were taken out.
-        is_busy: the thread writes or reads it.
-        is_dropped: it is no longer needed.
-    """
+    """A part of one client's input."""
 
     size: int
     data: bytes | None
-    place: int | None = None
+    """None while it is only in the file."""
+    slot: int | None = None
+    """Its block number in the file, if it has one."""
     taken: int = 0
+    """How many of its bytes were taken out."""
     is_busy: bool = False
+    """The thread writes or reads it."""
     is_dropped: bool = False
 
 
@@ -124,32 +119,28 @@ class SpoolSpace:
     """The memory and the file of all spools of a node.
 
     Args:
-        directory: where the file is created.
-        limits: bound the memory and the file.
         on_failure: called if the file cannot be read.
-
-    Attributes:
-        memory_bytes: the size of the input that is in memory.
-        holders: the clients whose pipelines have not been refused.
-        filling: the spools of the clients that do not read.
-        unflushed: the spools with input that does not fill a block yet.
     """
 
     def __init__(
         self, directory: str, limits: NodeLimits, on_failure: Callable[[StorageError], None]
     ) -> None:
         self.memory_bytes = 0
+        """The size of the input that is in memory."""
         self.holders: set[SpoolHolder] = set()
+        """The clients whose pipelines have not been refused."""
         self.filling: set[Spool] = set()
+        """The spools of the clients that do not read."""
         self.unflushed: set[Spool] = set()
+        """The spools with input that does not fill a block yet."""
         self._waiting: set[Callable[[], None]] = set()
         self._max_memory_bytes = limits.node_output_bytes // 4
-        self._max_places = limits.node_spool_bytes // BLOCK_BYTES
+        self._max_slots = limits.node_spool_bytes // BLOCK_BYTES
         self._file = _File(directory)
         self._thread = DiskThread(asyncio.get_running_loop(), "spool", on_failure=on_failure)
-        self._places = 0  # of the file
-        self._free_places: list[int] = []
-        self._unplaced: set[_Block] = set()  # in memory only because the file was full
+        self._slots = 0  # of the file
+        self._free_slots: list[int] = []
+        self._without_slot: set[_Block] = set()  # in memory only because the file was full
         self._writes = 0
         self._refuses_from = 0.0
 
@@ -174,9 +165,9 @@ class SpoolSpace:
     def choose_refused(self, waiting: SpoolHolder, pause_s: float) -> list[SpoolHolder]:
         """Returns the clients that lose their pipelines, because one has found no room in time.
 
-        These are all idle ones, unless that would hardly help. Otherwise they are all that hold at
-        least the average: one by one, the last would wait until it times out and sends again. There
-        are none within `pause_s` of the last choice, whose room may be enough.
+        All idle clients are chosen, unless that would hardly help. Then all clients that hold at
+        least the average are chosen together: refused one by one, the last would time out and send
+        again. None is chosen within `pause_s` of the last choice, which may have freed enough.
         """
         now = asyncio.get_running_loop().time()
         if now < self._refuses_from:
@@ -202,19 +193,19 @@ class SpoolSpace:
         """Moves a block to the file, if half of the memory is taken and the file has room."""
         if self.memory_bytes < self._max_memory_bytes // 2:
             return
-        if self._free_places:
-            block.place = self._free_places.pop()
-        elif self._places < self._max_places:
-            block.place = self._places
-            self._places += 1
+        if self._free_slots:
+            block.slot = self._free_slots.pop()
+        elif self._slots < self._max_slots:
+            block.slot = self._slots
+            self._slots += 1
         else:
-            self._unplaced.add(block)
+            self._without_slot.add(block)
             return
         assert block.data is not None
         block.is_busy = True
         self._writes += 1
         self._thread.do(
-            partial(self._file.write, block.place, block.data), partial(self._stored, block)
+            partial(self._file.write, block.slot, block.data), partial(self._stored, block)
         )
 
     def _stored(self, block: _Block, is_written: bool) -> None:  # noqa: FBT001 - a result
@@ -226,13 +217,13 @@ class SpoolSpace:
             block.data = None
             self.free_memory(block.size)
         else:
-            self._free_place(block)
-            self._unplaced.add(block)
+            self._free_slot(block)
+            self._without_slot.add(block)
         self._make_room()
 
     def load(self, block: _Block, most: int, then: Callable[[bytes], None]) -> None:
         """Reads the next bytes of a block into memory; only a few if there is no room."""
-        assert block.place is not None
+        assert block.slot is not None
         size = min(block.size - block.taken, most if self.has_room else LEAST_READ_BYTES)
 
         def loaded(data: bytes) -> None:
@@ -245,18 +236,18 @@ class SpoolSpace:
 
         block.is_busy = True
         self.memory_bytes += size
-        self._thread.do(partial(self._file.read, block.place, block.taken, size), loaded)
+        self._thread.do(partial(self._file.read, block.slot, block.taken, size), loaded)
 
     def drop(self, block: _Block) -> None:
-        """Frees the memory and the place of a block, as soon as the thread is done with it."""
+        """Frees the memory and the slot of a block, as soon as the thread is done with it."""
         block.is_dropped = True
-        self._unplaced.discard(block)
+        self._without_slot.discard(block)
         if not block.is_busy:
-            had_place = block.place is not None
-            self._free_place(block)
+            had_slot = block.slot is not None
+            self._free_slot(block)
             self.free_memory(0 if block.data is None else block.size)
-            if had_place and self._unplaced:
-                self.store(self._unplaced.pop())
+            if had_slot and self._without_slot:
+                self.store(self._without_slot.pop())
 
     def free_memory(self, size: int) -> None:
         self.memory_bytes -= size
@@ -265,13 +256,13 @@ class SpoolSpace:
                 asyncio.get_running_loop().call_soon(wake)
             self._waiting.clear()
 
-    def _free_place(self, block: _Block) -> None:
-        if block.place is None:
+    def _free_slot(self, block: _Block) -> None:
+        if block.slot is None:
             return
-        self._free_places.append(block.place)
-        block.place = None
-        if len(self._free_places) == self._places:
-            self._places, self._free_places = 0, []
+        self._free_slots.append(block.slot)
+        block.slot = None
+        if len(self._free_slots) == self._slots:
+            self._slots, self._free_slots = 0, []
             self._thread.do(self._file.close, lambda _: None)
 
 
@@ -279,15 +270,12 @@ class Spool:
     """The input of one client, first in, first out.
 
     Args:
-        space: the memory and the file that all spools share.
         on_loaded: called when `take` has data again, after it had none because of the file.
-
-    Attributes:
-        size: how many bytes it holds; read-only.
     """
 
     def __init__(self, space: SpoolSpace, on_loaded: Callable[[], None]) -> None:
         self.size = 0
+        """How many bytes it holds; read-only."""
         self._space = space
         self._on_loaded = on_loaded
         self._blocks: deque[_Block] = deque()
@@ -354,15 +342,13 @@ class RefusedPipeline:
 
     Args:
         parser: has read the client's earlier input.
-
-    Attributes:
-        due_at: when the last earlier command was answered; None before that.
-        has_ended: whether the last error was taken; read-only.
     """
 
     def __init__(self, parser: RequestParser, now: int) -> None:
         self.due_at: int | None = None
+        """When the last earlier command was answered; None before that."""
         self.has_ended = False
+        """Whether the last error was taken; read-only."""
         self._parser = parser
         self._unanswered = parser.stop_keeping()
         self._input_at = now
@@ -386,7 +372,6 @@ class RefusedPipeline:
         connection for other commands meanwhile.
 
         Args:
-            now: the present time.
             has_input: whether input was read that has not reached `receive` yet.
         """
         if self.due_at is None:
@@ -398,5 +383,5 @@ class RefusedPipeline:
         if has_input:
             return b""
         is_complete = now >= self._input_at + QUIET_US and not self._parser.is_inside_request
-        self.has_ended = is_complete or now >= self.due_at + LONGEST_US
+        self.has_ended = is_complete or now >= self.due_at + LONGEST_REFUSAL_US
         return REFUSAL * self._unanswered if self.has_ended else b""

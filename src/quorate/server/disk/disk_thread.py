@@ -15,8 +15,6 @@ class DiskThread:
     """Runs pieces of work one after another.
 
     Args:
-        loop: the event loop on which results are reported.
-        name: the name of the thread.
         on_failure: called with a storage error. Nothing may be acknowledged after that.
     """
 

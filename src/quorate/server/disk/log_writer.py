@@ -33,11 +33,8 @@ class LogWriter:
     """Writes the log of one store, one write at a time.
 
     Args:
-        store: the open data directory.
-        loop: the event loop on which this object is used and calls back.
         on_failure: called with a storage error from a thread. Nothing may be acknowledged
             after that.
-        on_warning: called with a text for the operator.
         clock: measures writes, in seconds. Called in a thread too.
     """
 
@@ -64,24 +61,15 @@ class LogWriter:
 
     @property
     def raft_state_bytes(self) -> int:
-        """The size of the Raft state on the disk."""
         return self._store.raft_state_bytes
 
     def start(self, on_durable: Callable[[int], None]) -> None:
-        """Accepts writes from now on.
-
-        Args:
-            on_durable: called with the number of each write that `write` did not finish, when it is
-                durable.
-        """
+        """Accepts writes from now on; `on_durable` gets the number of each one that ends later."""
         self._on_durable = on_durable
         self._prepare_next_segment()
 
     def write(self, write: LogWrite) -> bool:
-        """Writes and syncs.
-
-        Returns:
-            Whether the write is durable. If not, `on_durable` follows.
+        """Writes and syncs; returns whether the write is durable. If not, `on_durable` follows.
 
         Raises:
             StorageError: the write has failed. Nothing may be acknowledged after that.

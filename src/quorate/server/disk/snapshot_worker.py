@@ -60,20 +60,7 @@ class SnapshotListener(Protocol):
         """Handles a written piece of the leader's snapshot."""
 
     def sections_read(self, sections: list[bytes]) -> bool:
-        """Restores the next sections of a snapshot; an empty list marks the end.
-
-        Returns:
-            Whether to read further sections.
-        """
-
-
-def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
-    some: list[bytes] = []
-    for section in islice(sections, SECTIONS_AT_A_TIME):
-        some.append(section)
-        if sum(map(len, some)) >= BYTES_AT_A_TIME:
-            break
-    return some
+        """Restores the next sections (an empty list at the end); returns whether to read more."""
 
 
 class SnapshotWorker:
@@ -81,9 +68,7 @@ class SnapshotWorker:
 
     Args:
         files: the store's snapshots; only this object may use them from now on.
-        loop: the event loop on which this object is used and calls back.
         on_failure: called with a storage error. Nothing may be acknowledged after that.
-        on_warning: called with a text for the operator.
     """
 
     def __init__(
@@ -190,12 +175,21 @@ class SnapshotWorker:
             self._read_sections(restoration, sections)
 
 
+def _next_sections(sections: Iterator[bytes]) -> list[bytes]:
+    some: list[bytes] = []
+    for section in islice(sections, SECTIONS_AT_A_TIME):
+        some.append(section)
+        if sum(map(len, some)) >= BYTES_AT_A_TIME:
+            break
+    return some
+
+
 class BackupWorker:
     """Runs the node's backup jobs on one store. Call it from the event loop."""
 
     def __init__(self, store: Store, loop: asyncio.AbstractEventLoop) -> None:
         self._jobs = BackupJobs(store)
-        self._thread = DiskThread(loop, "backup", on_failure=_log_failure)
+        self._thread = DiskThread(loop, "backup", on_failure=_log_failed_backup)
 
     def do(self, job: BackupJob, report: Callable[[BackupResult], None]) -> None:
         """Runs a job after all earlier ones, and calls `report` with its result on the loop."""
@@ -210,11 +204,11 @@ class BackupWorker:
         try:
             return self._jobs.do(job, date_s=wall_clock_ms() // 1000)
         except StorageError as error:
-            _log_failure(error)
+            _log_failed_backup(error)
             return BackupFailed(job.number)
 
 
-def _log_failure(error: StorageError) -> None:
+def _log_failed_backup(error: StorageError) -> None:
     cause = str(error)
     if isinstance(error, CorruptionError):  # its own advice is for a node that has to stop
         cause = f"{error.file} is damaged at byte {error.offset}: {error.reason}. Check the disk"

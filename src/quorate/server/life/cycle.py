@@ -12,29 +12,20 @@ handler and the setup of logging belong to the `NodeHost`.
 import asyncio
 import contextlib
 import logging
-import math
-import os
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from contextlib import AbstractContextManager, closing
 from functools import partial
-from importlib.metadata import version
 from pathlib import Path
 from typing import Protocol
 
 import msgspec
 
-from quorate.compilation import BUILD
 from quorate.node.service import Service
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo
 from quorate.runtime.background import running_tasks
-from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
-from quorate.runtime.files.directories import FreeSpace
 from quorate.runtime.process import (
-    find_platform,
-    peak_resident_bytes,
-    processor_times,
     resident_bytes,
 )
 from quorate.server.clients.clients import Clients
@@ -42,19 +33,16 @@ from quorate.server.clients.connection import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.server.clients.spool import SpoolSpace
 from quorate.server.config import (
     REAL_ENVIRONMENT,
-    ClusterExistsError,
     ServerConfig,
     ServerEnvironment,
     StartError,
 )
 from quorate.server.life import healing, rejoining
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
-from quorate.server.life.healing import HealingOrderedError
 from quorate.server.life.running_node import RunningNode, initialize_store, open_store
 from quorate.server.life.stop import StopRequest
-from quorate.server.life.upkeep import Upkeep, logging_findings
-from quorate.server.peers.links import LONGEST_BACKOFF_S
-from quorate.server.peers.queries import inquire_when_needed, reading_clocks
+from quorate.server.life.upkeep import Upkeep
+from quorate.server.peers.queries import inquire_when_needed
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes, handshake_limit
 from quorate.server.ports.listening import Listeners, UnixListener, listen
@@ -62,9 +50,6 @@ from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.errors import StorageError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
-
-_PATIENCE_ALONE_S = 1.5 * LONGEST_BACKOFF_S
-"""Within this time, each running member of a cluster that has grown connects to its founder."""
 
 log = logging.getLogger("quorate")
 
@@ -86,19 +71,8 @@ class NodeHost(Protocol):
 class LifeCycle:
     """Runs one node on the current event loop.
 
-    Args:
-        config: the node's addresses and settings.
-        service: what the node replicates.
-        host: the server or program around it.
-        environment: its disk and network.
-
     Raises:
         CertificateError: its files for TLS cannot be used.
-
-    Attributes:
-        stop: ends `run`.
-        opened: set once the node listens on its ports and has opened its directory.
-        tls: None for plain text.
     """
 
     def __init__(
@@ -109,7 +83,9 @@ class LifeCycle:
         environment: ServerEnvironment = REAL_ENVIRONMENT,
     ) -> None:
         self.stop = StopRequest()
+        """Ends `run`."""
         self.opened = asyncio.Event()
+        """Set once the node listens on its ports and has opened its directory."""
         self.tls = None
         if config.tls is not None:
             self.tls = NodeTls(config.tls, config.node, config.peer_address)
@@ -117,7 +93,6 @@ class LifeCycle:
         self._service = service
         self._host = host
         self._environment = environment
-        self._access = partial(config.access, self.tls)
         self._startup_bytes = resident_bytes()
 
     async def run(self) -> None:
@@ -132,14 +107,13 @@ class LifeCycle:
                 Everything that was acknowledged is durable.
         """
         config = self._config
-        may_create = config.initialize is not None or bool(config.join)
         with (
             rejoining.fitting_advice(config),
-            naming_misplaced_data(Path(config.data_dir), log.warning, may_create=may_create),
+            naming_misplaced_data(Path(config.data_dir), log.warning, may_create=config.may_create),
         ):
             if healing.is_unfinished(config.data_dir):
                 healing.begin_again(config, self._environment)
-            rejoining.prepare_search(config, self._environment)
+            rejoining.resume_after_crash(config, self._environment)
             while (following := await self._run_once()) is not None:
                 self._config = following
                 self.stop.forget_failure()
@@ -148,35 +122,34 @@ class LifeCycle:
         """Returns the configuration of the next run; None if there is no next run."""
         config, environment = self._config, self._environment
         try:
-            await check_is_new(config, environment, self._access)
+            await check_is_new(config, environment, self.tls)
             await self._open_and_serve()
-        except ClusterExistsError as error:
+        except rejoining.ClusterExistsError as error:
             if config.rejoins and self.stop.is_signalled:
                 return None
-            if not (config.rejoins and rejoining.become_joining(config, environment)):
+            if not rejoining.become_joining(config, environment):
                 raise
             return config.joining(error.servers)
-        except HealingOrderedError as order:
+        except healing.HealingOrderedError as request:
             if self.stop.is_signalled:
                 return None
             healing.begin_again(config, environment)
             settings = msgspec.structs.replace(config.settings, resets_admin=False)
-            return msgspec.structs.replace(config.joining(order.servers), settings=settings)
+            return msgspec.structs.replace(config.joining(request.servers), settings=settings)
         return None
 
     # ------------------------------------------------------------------ opening
 
     async def _open_and_serve(self) -> None:
         config = self._config
-        may_create = config.initialize is not None or bool(config.join)
         listen_on = partial(listen, has_option=not config.is_embedded)
         with (
             closing(await listen_on(config.client_sockets, kind=config.client_kind)) as clients,
             closing(await listen_on(config.peer_sockets, kind="peer")) as peers,
-            listening_locally(config) as local,
-            self._environment.open_disk(config.data_dir, create=may_create) as disk,
+            _listening_locally(config) as local,
+            self._environment.open_disk(config.data_dir, create=config.may_create) as disk,
         ):
-            if may_create and not has_identity(disk):
+            if config.may_create and not has_identity(disk):
                 cluster_id = config.initialize or await self._cluster_to_join()
                 initialize_store(config, disk, self.tls, cluster_id)
             with closing(open_store(config, self._service, disk, self.tls)) as store:
@@ -191,36 +164,21 @@ class LifeCycle:
             StartError: that cluster refuses the node, or the node was stopped before an answer.
         """
         config = self._config
-        asking = cluster_to_join(config.join, config.node, config.client_address, self._access)
-        cluster_id = await self.stop.run_unless_stopped(asking)
+        cluster_id = await self.stop.run_unless_stopped(cluster_to_join(config, self.tls))
         if cluster_id is None:
             raise StartError(f"stopped before any of {', '.join(config.join)} could be reached")
         return cluster_id
 
     def _new_node(self, store: Store, clients: Listeners, peers: Listeners) -> RunningNode:
         config = self._config
-        process = NodeInfo(
-            pid=os.getpid(),
-            version=version("quorate"),
-            build=BUILD,
-            client_sockets=clients.addresses,
-            unix_socket="" if config.unix_socket is None else config.unix_socket.path,
-            read_monotonic_us=monotonic_us,
-            read_wall_clock_ms=wall_clock_ms,
-            measure_memory=resident_bytes,
-            measure_free_space=FreeSpace(config.data_dir).read,
-            measure_peak_memory=peak_resident_bytes,
-            measure_processor_times=processor_times,
-            platform=find_platform(config.config_file),
-            startup_bytes=self._startup_bytes,
-        )
         return RunningNode(
             config,
             self._service,
             store,
             peers,
             tls=self.tls,
-            process=process,
+            client_sockets=clients.addresses,
+            startup_bytes=self._startup_bytes,
             on_failure=self.stop.fail,
             connect_address=partial(self._environment.connect_address, config.node),
         )
@@ -240,13 +198,8 @@ class LifeCycle:
             stack.push_async_callback(running.stop)
             stack.enter_context(self._host.attached(running))
             node.overview.include(upkeep)
-            with (
-                running_tasks(*self._member_tasks(running)),
-                reading_clocks(node, running.links),
-                upkeep.files.running(),
-                logging_findings(node),
-            ):
-                async with accepting_clients(clients, local, self.tls, driver.clients, spools):
+            with running_tasks(*_member_tasks(running)), upkeep.watching():
+                async with _accepting_clients(clients, local, self.tls, driver.clients, spools):
                     await running.start()
                     self.opened.set()
                     self._host.log_start(node.overview.info)
@@ -259,31 +212,29 @@ class LifeCycle:
             raise stop.failure
         log.info("node %d has stopped", config.node)
 
-    def _member_tasks(self, running: RunningNode) -> list[Coroutine[None, None, None]]:
-        """Returns the work that the node does as a client of the other members."""
-        config, links, identity = self._config, running.links, running.store.identity
-
-        def servers() -> list[str]:
-            return sorted({*config.join, *running.other_servers()} - {config.client_address})
-
-        tasks = []
-        if self.tls is not None and config.client_address:
-            if not running.node.raft.configuration.members:
-                links.has_unknown_host.set()  # ask now, or the leader's link would be refused
-            tasks.append(inquire_when_needed(links, identity.cluster_id, servers, self._access))
-        if config.rejoins and rejoining.is_joining(identity) and not running.node.founding.has_data:
-            tasks.append(rejoining.have_admitted(config, identity, self._access))
-        return tasks
-
     async def _attend_founding(self, running: RunningNode) -> None:
         """Waits until the node has data; stops it if the cluster exists without it."""
-        patience_s = self._config.patience_s
-        if self._config.rejoins:
-            patience_s = _PATIENCE_ALONE_S if running.node.founding.waits_alone else math.inf
         try:
-            await self.stop.run_unless_stopped(attend_founding(running, patience_s, self._access))
+            await self.stop.run_unless_stopped(attend_founding(running))
         except (StartError, StorageError) as error:
             self.stop.fail(error)
+
+
+def _member_tasks(running: RunningNode) -> list[Coroutine[None, None, None]]:
+    """Returns the work that the node does as a client of the other members."""
+    config, links, identity = running.config, running.links, running.store.identity
+
+    def servers() -> list[str]:
+        return sorted({*config.join, *running.other_servers()} - {config.client_address})
+
+    tasks = []
+    if running.tls is not None and config.client_address:
+        if not running.node.raft.configuration.members:
+            links.has_unknown_host.set()  # ask now, or the leader's link would be refused
+        tasks.append(inquire_when_needed(links, identity.cluster_id, servers, running.access))
+    if rejoining.needs_admission(running):
+        tasks.append(rejoining.request_admission(running))
+    return tasks
 
 
 def _log_warnings(config: ServerConfig, store: Store) -> None:
@@ -295,7 +246,7 @@ def _log_warnings(config: ServerConfig, store: Store) -> None:
 
 
 @contextlib.contextmanager
-def listening_locally(config: ServerConfig) -> Iterator[UnixListener | None]:
+def _listening_locally(config: ServerConfig) -> Iterator[UnixListener | None]:
     """Listens on the node's Unix socket, if it has one."""
     if config.unix_socket is None:
         yield None
@@ -305,14 +256,17 @@ def listening_locally(config: ServerConfig) -> Iterator[UnixListener | None]:
 
 
 @contextlib.asynccontextmanager
-async def accepting_clients(
+async def _accepting_clients(
     listeners: Listeners,
     local: UnixListener | None,
     tls: NodeTls | None,
     clients: Clients,
     spools: SpoolSpace,
 ) -> AsyncIterator[None]:
-    """Accepts connections until the context is left. Those that exist then stay open."""
+    """Accepts clients, or the operators of an embedded node, until the context is left.
+
+    Their connections stay open after that.
+    """
     new_protocol = partial(ClientProtocol, clients, spools)
     with contextlib.ExitStack() as stack:
         stack.callback(listeners.close)

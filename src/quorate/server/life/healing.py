@@ -30,33 +30,30 @@ log = logging.getLogger("quorate")
 
 
 class HealingOrderedError(Exception):
-    """The node has stopped in order to restart without data (`server.life.healing`).
-
-    Attributes:
-        servers: the client addresses of the other members.
-    """
+    """The node has stopped in order to restart without data."""
 
     def __init__(self, servers: tuple[str, ...]) -> None:
         super().__init__()
         self.servers = servers
+        """The client addresses of the other members."""
 
 
 def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:
     """Sets the node's data aside, so that its next run joins the cluster."""
     with environment.open_disk(config.data_dir, create=False) as disk:
-        kept = set_aside(disk, segment_size=config.segment_size)
+        kept = _set_aside(disk, segment_size=config.segment_size)
     log.warning("node %d begins again without data; its old files are in %s", config.node, kept)
 
 
 def is_unfinished(data_dir: str) -> bool:
-    """Whether `set_aside` was interrupted in this directory."""
+    """Whether `_set_aside` was interrupted in this directory."""
     try:
         return (Path(data_dir) / _UNFINISHED).is_dir()
     except OSError:  # the run reports what is wrong with the directory
         return False
 
 
-def set_aside(disk: Disk, *, segment_size: int) -> str:
+def _set_aside(disk: Disk, *, segment_size: int) -> str:
     """Moves the node's files into a new folder, or finishes such a move; returns the folder."""
     if _UNFINISHED not in disk.names() and MARK_NAME not in disk.names():
         save_quarantine(disk, Quarantine("an operator took its data for wrong"))

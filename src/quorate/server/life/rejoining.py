@@ -1,13 +1,15 @@
-"""A node without data rejoins its cluster without an operator.
+"""Decides whether a node without data has to rejoin its cluster, and rejoins without an operator.
 
-That is the meaning of `quorate serve --rejoin`, and of `admin` for an embedded node. The node does
-what an operator would do, and only while its directory has neither an entry nor a snapshot. So no
-data is ever discarded, and a member that was removed stays out with its data.
+`quorate serve --rejoin` allows that, and so does `admin` for an embedded node; any other node stops
+with advice. The node does what an operator would do, and only while its directory has neither an
+entry nor a snapshot. So no data is ever discarded, and a removed member stays out with its data.
 
-1. The node starts as a founder of a new cluster, and stops when a member says that the cluster
-   exists: at once, or later if the members were down (`founding`). It has no vote meanwhile.
-2. The directory gets a new identity without members, as `--join` makes it. Such a node has no vote.
-3. The node starts again, and takes the steps of `quorate member rejoin` as a client.
+1. `check_is_known`: the node starts as a founder of a new cluster, and stops when a member says
+   that the cluster exists: at once, or later if the members were down (`founding` keeps asking).
+   It has no vote meanwhile.
+2. `become_joining`: the directory gets a new identity without members, as `--join` makes it. Such a
+   node has no vote.
+3. `request_admission`: the node starts again, and runs `quorate member rejoin` as a client.
 
 After a crash, a directory with that identity and an empty log continues with step 3, or with step 1
 if only the members can say where they serve operators. Once the node has entries it was added, and
@@ -18,17 +20,18 @@ import asyncio
 import contextlib
 import logging
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import START_ADVICE, check_new_node, rejoin_member
 from quorate.client.connection.access import Access
 from quorate.node.cluster.peer_rules import reports_lost_data
-from quorate.raft.configuration import Member
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import Member, NodeId
 from quorate.server.config import ServerConfig, ServerEnvironment, StartError
-from quorate.server.life.founding import has_data
-from quorate.storage.errors import StorageError
+from quorate.server.life.running_node import RunningNode
+from quorate.storage.errors import NoDataError, StorageError
 from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
 from quorate.storage.recovery import recover_log
 from quorate.storage.snapshots import named_snapshots
@@ -42,15 +45,74 @@ _REPEAT_LINE_S = 30.0
 log = logging.getLogger("quorate")
 
 
-# --------------------------------------------------------------------- the directory
+# --------------------------------------------------------------------- step 1
 
 
-def is_joining(identity: Identity) -> bool:
-    """Whether a directory was made for a node that is added to a running cluster."""
-    return not identity.members and identity.foundation is None
+class ClusterExistsError(StartError):
+    """The node has no data and was to found a cluster, but that cluster exists already."""
+
+    def __init__(self, text: str, servers: tuple[str, ...]) -> None:
+        super().__init__(text)
+        self.servers = servers
+        """The client addresses of the members that were asked."""
 
 
-def prepare_search(config: ServerConfig, environment: ServerEnvironment) -> None:
+def check_is_known(status: NodeStatus, own: Member, data_id: str, servers: tuple[str, ...]) -> None:
+    """Decides from the status of a member of its cluster whether a node without data must rejoin.
+
+    Raises:
+        ClusterExistsError: the cluster has begun, and lacks this node or knows it with another
+            directory than `data_id`.
+    """
+    member = next((member for member in status.members if member.id == own.id), None)
+    if not status.members or (member is not None and member.data_id in {"", data_id}):
+        return
+    command = "add" if member is None else "rejoin"
+    there, here = status.client_address, own.client_address
+    raise ClusterExistsError(
+        f"cluster {status.cluster_id} exists already, as node {status.id} says, and the data of "
+        f"node {own.id} are not here. Put them back, or, if they are lost, start this node on an "
+        f"empty directory with `--join {there} --client {here} --peer {own.peer_address}` in place "
+        f"of --initialize and --member, and let it in with `quorate member {command} {here} "
+        f"--servers {there}`",
+        servers,
+    )
+
+
+def check_can_rejoin(running: RunningNode) -> None:
+    """Stops an embedded node that has lost its data, if rejoining lacks an `admin` port."""
+    config, founding = running.config, running.node.founding
+    if not founding.members_with_data:
+        return
+    refusing = [
+        link.to
+        for link in running.node.status().links
+        if link.is_refused and reports_lost_data(link.trouble, config.node)
+    ]
+    if refusing and (not config.rejoins or founding.lack_client_address([*map(NodeId, refusing)])):
+        raise StartError(
+            f"cluster {running.store.identity.cluster_id!r} exists already, as node {refusing[0]} "
+            f"says, and the data of node {config.node} are not in {config.data_dir}. Start the "
+            'node on its own directory. If that is lost, start every node with admin="HOST:PORT", '
+            "the others first: this one then rejoins by itself"
+        )
+
+
+# --------------------------------------------------------------------- step 2
+
+
+def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool:
+    """Takes step 2; returns False, and changes nothing, if the node may not rejoin or has data."""
+    if not config.rejoins:
+        return False
+    is_empty = not is_initialized(config.data_dir, environment)
+    if not is_empty and _identity_without_data(config, environment) is None:
+        return False
+    _renew_identity(config, environment, ())
+    return True
+
+
+def resume_after_crash(config: ServerConfig, environment: ServerEnvironment) -> None:
     """Returns an embedded node to step 1 if it ended in step 3, and has no member to ask.
 
     Raises:
@@ -59,7 +121,7 @@ def prepare_search(config: ServerConfig, environment: ServerEnvironment) -> None
     if not (config.is_embedded and config.rejoins) or config.join:
         return
     identity = _identity_without_data(config, environment)
-    if identity is None or not is_joining(identity):
+    if identity is None or not _is_joining(identity):
         return
     if len(config.members) == 1:
         raise StartError(
@@ -69,18 +131,23 @@ def prepare_search(config: ServerConfig, environment: ServerEnvironment) -> None
     _renew_identity(config, environment, config.members)
 
 
-def become_joining(config: ServerConfig, environment: ServerEnvironment) -> bool:
-    """Takes step 2; returns False, and changes nothing, if the directory has data."""
-    is_empty = not has_data(config.data_dir, environment)
-    if not is_empty and _identity_without_data(config, environment) is None:
+def is_initialized(data_dir: str, environment: ServerEnvironment) -> bool:
+    """Whether a directory has a node's identity. Writes nothing."""
+    try:
+        with environment.open_disk(data_dir, create=False) as disk:
+            return has_identity(disk)
+    except NoDataError:
         return False
-    _renew_identity(config, environment, ())
-    return True
+
+
+def _is_joining(identity: Identity) -> bool:
+    """Whether a directory was made for a node that is added to a running cluster."""
+    return not identity.members and identity.foundation is None
 
 
 def _identity_without_data(config: ServerConfig, environment: ServerEnvironment) -> Identity | None:
     """Returns the directory's identity if it is this node's, and has no entry and no snapshot."""
-    if not has_data(config.data_dir, environment):
+    if not is_initialized(config.data_dir, environment):
         return None
     with environment.open_disk(config.data_dir, create=False) as disk:
         identity = load_identity(disk)
@@ -111,13 +178,18 @@ def _renew_identity(
             )
 
 
-# --------------------------------------------------------------------- the steps
+# --------------------------------------------------------------------- step 3
 
 
-async def have_admitted(
-    config: ServerConfig, identity: Identity, access: Callable[[], Access]
-) -> None:
+def needs_admission(running: RunningNode) -> bool:
+    """Whether this run has to take step 3."""
+    is_new = _is_joining(running.store.identity) and not running.node.founding.has_data
+    return running.config.rejoins and is_new
+
+
+async def request_admission(running: RunningNode) -> None:
     """Repeats step 3 until it succeeds: a leader may be missing, or the old member may run."""
+    config, identity = running.config, running.store.identity
     if config.members:
         log.warning(
             "cluster %s exists, and the data of node %d are not here: it rejoins by itself",
@@ -128,19 +200,19 @@ async def have_admitted(
     logged, repeat_at = "", 0.0
     while True:
         try:
-            log.info(await _attempt(config, identity.data_id, access()))
+            log.info(await _attempt(config, identity.data_id, running.access()))
         except CommandFailure as error:
-            obstacle = _obstacle(error)
-            if obstacle != logged or now() >= repeat_at:
-                logged, repeat_at = obstacle, now() + _REPEAT_LINE_S
+            reason = _reason_of(error)
+            if reason != logged or now() >= repeat_at:
+                logged, repeat_at = reason, now() + _REPEAT_LINE_S
                 verb = "rejoined" if config.members else "joined"
-                log.warning("node %d has not %s yet, and goes on: %s", config.node, verb, obstacle)
+                log.warning("node %d has not %s yet, and goes on: %s", config.node, verb, reason)
             await asyncio.sleep(_PAUSE_S)
         else:
             return
 
 
-def _obstacle(error: CommandFailure) -> str:
+def _reason_of(error: CommandFailure) -> str:
     """Returns why an attempt has failed, without the advice for users of `quorate member`."""
     if error.status is ExitStatus.OUTCOME_UNKNOWN:
         return "it is still copying the data, or the change of members waits for a majority"
@@ -164,7 +236,7 @@ async def _attempt(config: ServerConfig, data_id: str, access: Access) -> str:
 
 @contextlib.contextmanager
 def fitting_advice(config: ServerConfig) -> Iterator[None]:
-    """Corrects texts that say how to rejoin. Their authors cannot know how this node is started."""
+    """Corrects advice on rejoining from peers and storage, which do not know the options."""
 
     def cut_refusal(record: logging.LogRecord) -> bool:
         message = record.getMessage()

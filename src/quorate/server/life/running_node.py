@@ -1,21 +1,32 @@
 """Puts a node together with its store, its threads, its links to peers and its driver.
 
-`life.cycle` does that for each run, in a server and inside a program.
+`cycle` does that for each run, in a server and inside a program.
 """
 
 import asyncio
 import contextlib
 import logging
+import os
 import random
 import secrets
 from collections.abc import Callable
+from importlib.metadata import version
 
 import msgspec
 
+from quorate.client.connection.access import Access
+from quorate.compilation import BUILD
 from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo
 from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
+from quorate.runtime.files.directories import FreeSpace
+from quorate.runtime.process import (
+    find_platform,
+    peak_resident_bytes,
+    processor_times,
+    resident_bytes,
+)
 from quorate.server.config import ServerConfig, check_identity
 from quorate.server.disk.log_writer import LogWriter
 from quorate.server.disk.snapshot_worker import BackupWorker, SnapshotWorker
@@ -33,57 +44,15 @@ from quorate.wire.peer_hello import Hello
 log = logging.getLogger("quorate")
 
 
-def initialize_store(
-    config: ServerConfig, disk: Disk, tls: NodeTls | None, cluster_id: str
-) -> None:
-    """Initializes an empty directory for a founding member, or for a node that will be added."""
-    if tls is not None:
-        tls.set_cluster(cluster_id)
-    Store.initialize(
-        disk,
-        cluster_id=cluster_id,
-        node=config.node,
-        data_id=secrets.token_hex(16),
-        members=config.members if config.initialize is not None else (),
-        segment_size=config.segment_size,
-    )
-
-
-def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls | None) -> Store:
-    """Opens the node's directory, and marks it if it holds the state of a program.
-
-    Raises:
-        CertificateError: the certificate is for another node or cluster than the directory.
-        StartError: the directory belongs to another node or cluster, or has another kind of data.
-    """
-    # Checked first, because opening the store writes: it counts the start.
-    identity = load_identity(disk)
-    check_identity(config, identity)
-    if tls is not None:
-        tls.set_cluster(identity.cluster_id)
-    if config.is_embedded and not identity.machine:
-        name = UNNAMED_MACHINE if service.announced is None else service.announced.name
-        save_identity(disk, msgspec.structs.replace(identity, machine=name))
-    return Store.open(disk, segment_size=config.segment_size)
-
-
 class RunningNode:
     """A node on the running event loop. Call `start`, `driver.leave`, `stop` and `close` in turn.
 
     Args:
-        config: the node's addresses and settings.
-        service: what the node replicates.
         store: from `open_store`; the caller closes it after this node.
         peers: the sockets on which the node listens for other nodes.
-        tls: None for plain text.
-        process: what the status reports of the process. The facts of the node are added here.
+        startup_bytes: the memory of the process before it loaded any data.
         on_failure: called with an error after which the node must not go on.
         connect_address: returns where to connect in order to reach the address of a peer.
-
-    Attributes:
-        node: the node without I/O.
-        links: its connections to other nodes.
-        driver: performs the node's I/O, and holds its clients.
     """
 
     def __init__(
@@ -94,9 +63,10 @@ class RunningNode:
         peers: Listeners,
         *,
         tls: NodeTls | None,
-        process: NodeInfo,
+        client_sockets: tuple[str, ...],
+        startup_bytes: int,
         on_failure: Callable[[BaseException], None],
-        connect_address: Callable[[str], str] = str,
+        connect_address: Callable[[str], str],
     ) -> None:
         self.config, self.store, self.tls = config, store, tls
         self.connect_address = connect_address
@@ -110,7 +80,7 @@ class RunningNode:
                 store.snapshots, loop, on_failure=self._fail, on_warning=log.warning
             )
             threads.callback(self._snapshots.close)
-            self.node = self._new_node(process, rng)
+            self.node = self._new_node(self._info(client_sockets, startup_bytes), rng)
             if config.is_embedded and config.rejoins:
                 self.node.founding.waits_alone = len(store.identity.members) == 1
             self.node.meter.disk.measure_snapshot_wait_ms = self._snapshots.measure_wait_ms
@@ -164,6 +134,10 @@ class RunningNode:
         """Waits for the writes in progress, and stops the threads."""
         self._threads.close()
 
+    def access(self) -> Access:
+        """Returns this node's present login at other nodes."""
+        return self.config.access(self.tls)
+
     def other_servers(self) -> tuple[str, ...]:
         """Returns the client addresses of the other members."""
         others = (m for m in self.node.raft.configuration.members if m.id != self.config.node)
@@ -173,10 +147,22 @@ class RunningNode:
         self.driver.stop()
         self._on_failure(error)
 
-    def _new_node(self, process: NodeInfo, rng: random.Random) -> Node:
+    def _info(self, client_sockets: tuple[str, ...], startup_bytes: int) -> NodeInfo:
         config, store = self.config, self.store
-        info = msgspec.structs.replace(
-            process,
+        return NodeInfo(
+            pid=os.getpid(),
+            version=version("quorate"),
+            build=BUILD,
+            client_sockets=client_sockets,
+            unix_socket="" if config.unix_socket is None else config.unix_socket.path,
+            read_monotonic_us=monotonic_us,
+            read_wall_clock_ms=wall_clock_ms,
+            measure_memory=resident_bytes,
+            measure_free_space=FreeSpace(config.data_dir).read,
+            measure_peak_memory=peak_resident_bytes,
+            measure_processor_times=processor_times,
+            platform=find_platform(config.config_file),
+            startup_bytes=startup_bytes,
             client_address=config.client_address,
             peer_address=config.peer_address,
             cluster_id=store.identity.cluster_id,
@@ -189,6 +175,9 @@ class RunningNode:
             list_certificates=tuple if self.tls is None else self.tls.statuses,
             is_embedded=config.is_embedded,
         )
+
+    def _new_node(self, info: NodeInfo, rng: random.Random) -> Node:
+        config, store = self.config, self.store
         return Node(
             store.identity,
             durable=store.take_durable_state(),
@@ -224,3 +213,37 @@ class RunningNode:
             machine=self._service.announced,
             is_embedded=config.is_embedded,
         )
+
+
+def initialize_store(
+    config: ServerConfig, disk: Disk, tls: NodeTls | None, cluster_id: str
+) -> None:
+    """Initializes an empty directory for a founding member, or for a node that will be added."""
+    if tls is not None:
+        tls.set_cluster(cluster_id)
+    Store.initialize(
+        disk,
+        cluster_id=cluster_id,
+        node=config.node,
+        data_id=secrets.token_hex(16),
+        members=config.members if config.initialize is not None else (),
+        segment_size=config.segment_size,
+    )
+
+
+def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls | None) -> Store:
+    """Opens the node's directory, and marks it if it holds the state of a program.
+
+    Raises:
+        CertificateError: the certificate is for another node or cluster than the directory.
+        StartError: the directory belongs to another node or cluster, or has another kind of data.
+    """
+    # Checked first, because opening the store writes: it counts the start.
+    identity = load_identity(disk)
+    check_identity(config, identity)
+    if tls is not None:
+        tls.set_cluster(identity.cluster_id)
+    if config.is_embedded and not identity.machine:
+        name = UNNAMED_MACHINE if service.announced is None else service.announced.name
+        save_identity(disk, msgspec.structs.replace(identity, machine=name))
+    return Store.open(disk, segment_size=config.segment_size)

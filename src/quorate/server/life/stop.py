@@ -11,18 +11,15 @@ log = logging.getLogger("quorate")
 
 
 class StopRequest:
-    """Collects the reasons to stop. The first signal stops gracefully, anything else at once.
-
-    Attributes:
-        failure: the first fatal error.
-        is_signalled: whether a signal, or the program around the node, has asked for the stop.
-    """
+    """Collects the reasons to stop. The first signal stops gracefully, anything else at once."""
 
     def __init__(self) -> None:
         self._is_requested = asyncio.Event()
         self._is_urgent = asyncio.Event()
         self.failure: BaseException | None = None
+        """The first fatal error."""
         self.is_signalled = False
+        """Whether a signal, or the program around the node, has asked for the stop."""
 
     def signal(self) -> None:
         """Stops the server; a second signal stops it at once."""
@@ -46,7 +43,6 @@ class StopRequest:
 
     @property
     def is_requested(self) -> bool:
-        """Whether the current run has to stop."""
         return self._is_requested.is_set()
 
     def handle_loop_error(self, _loop: object, context: dict[str, object]) -> None:
@@ -58,7 +54,6 @@ class StopRequest:
             log.warning("a connection or look-up failed after its time: %s", context["exception"])
 
     async def wait(self) -> None:
-        """Waits until the server has to stop."""
         await self._is_requested.wait()
 
     async def run_unless_stopped(self, work: Coroutine[None, None, ResultT]) -> ResultT | None:

@@ -1,4 +1,4 @@
-"""The background work of a node: it checks its files, writes the archive, and logs findings."""
+"""A node's background work: it watches clocks, files and findings, and writes the archive."""
 
 import asyncio
 import contextlib
@@ -18,6 +18,7 @@ from quorate.server.archiving.archiver import Archiver
 from quorate.server.archiving.losses import MemoryKeeper
 from quorate.server.file_checks import FileWatch
 from quorate.server.life.running_node import RunningNode
+from quorate.server.peers.queries import reading_clocks
 
 CHECK_PERIOD_S = 1.0
 
@@ -31,19 +32,26 @@ class Upkeep:
     """The file checks and the archive of one node, and the `ServerFacts` of its status.
 
     A node without an archive still remembers one that it wrote before.
-
-    Attributes:
-        files: checks the files that the next start needs.
     """
 
     def __init__(self, running: RunningNode) -> None:
         config, node, store = running.config, running.node, running.store
-        self.files = FileWatch(node, store, running.tls, config.next_start, running.connect_address)
+        self._running = running
+        self._files = FileWatch(
+            node, store, running.tls, config.next_start, running.connect_address
+        )
         self._keeper = MemoryKeeper(store.disk)
         self._is_archiving = False
         self._archiver = None
         if config.archive is not None:
             self._archiver = Archiver(config.archive, node, store, self._keeper)
+
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[None]:
+        """Reads clocks, checks files and logs findings, until the context is left."""
+        node, links = self._running.node, self._running.links
+        with reading_clocks(node, links), self._files.running(), _logging_findings(node):
+            yield
 
     def start_archiving(self) -> None:
         self._is_archiving = True
@@ -62,7 +70,7 @@ class Upkeep:
     # ------------------------------------------------------------------ as `ServerFacts`
 
     def list_file_problems(self) -> tuple[FileProblem, ...]:
-        return self.files.list_problems()
+        return self._files.list_problems()
 
     def describe_archive(self) -> ArchiveStatus | None:
         return None if self._archiver is None else self._archiver.status()
@@ -75,8 +83,8 @@ class Upkeep:
 
 
 @contextlib.contextmanager
-def logging_findings(node: Node) -> Iterator[None]:
-    """Checks the node for findings, also while no client asks for its status."""
+def _logging_findings(node: Node) -> Iterator[None]:
+    """Logs the start and the end of each finding, also while no client asks for the status."""
     stalls = _StallWatch(node.meter.disk)
     threading.Thread(target=stalls.run, name="stall-watch", daemon=True).start()
     try:
@@ -109,15 +117,13 @@ class _StallWatch:
     """Logs `disk-hangs` from a thread when a sync blocks the event loop, which then logs nothing.
 
     It counts its own periods and reads no clock, so a process that was stopped raises no alarm.
-
-    Attributes:
-        checks: a counter that the event loop increments, to show that it runs.
-        stop: ends the thread.
     """
 
     def __init__(self, disk: DiskMeter) -> None:
         self.checks = 0
+        """A counter that the event loop increments, to show that it runs."""
         self.stop = threading.Event()
+        """Ends the thread."""
         self._disk = disk
 
     def run(self) -> None:

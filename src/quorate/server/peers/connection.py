@@ -71,17 +71,7 @@ class PeerProtocol(asyncio.Protocol):
 
     Args:
         mine: this node's hello on it.
-        owner: receives hellos, messages and the end of the connection.
-        peer_log: logs why it was refused or aborted.
         tls: None for plain text. On an incoming connection, its handshake is over.
-
-    Attributes:
-        peer: the node at the other end, once it is accepted.
-        certificate: the other node's certificate, once it is verified.
-        failure: why the connection was refused or aborted, if it was.
-        is_refused: one side does not accept the other.
-        is_carrying: a large message to the other side is on its way.
-        closed: set when the connection has ended.
     """
 
     def __init__(
@@ -89,10 +79,15 @@ class PeerProtocol(asyncio.Protocol):
     ) -> None:
         self.mine = mine
         self.peer: NodeId | None = None
+        """The node at the other end, once it is accepted."""
         self.certificate: Certificate | None = None
+        """The other node's certificate, once it is verified."""
         self.failure = ""
+        """Why the connection was refused or aborted, if it was."""
         self.is_refused = False
+        """One side does not accept the other."""
         self.is_carrying = False
+        """A large message to the other side is on its way."""
         self.closed = asyncio.Event()
         self._owner = owner
         self._traffic = owner.traffic
@@ -167,7 +162,6 @@ class PeerProtocol(asyncio.Protocol):
             self._owner.hello_received(self, self._connection.hello)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Reports the end."""
         self._handshake_limit.cancel()
         if self._tls is not None and not (self._tls.is_established or self._is_unwanted):
             self._log("ended in the TLS handshake: the other node stops, or has no certificate")

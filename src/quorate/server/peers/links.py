@@ -100,20 +100,11 @@ class PeerLinks:
 
     Args:
         hello: introduces this node; `to` and `member_since` are filled in.
-        membership: the members, as this node knows them.
         store: remembers the origin, and the data directories of other nodes.
-        founding: passed on to `PeerAdmission`.
-        rng: draws the pauses between attempts to connect.
         given_addresses: further addresses of other nodes, given by the operator.
         connect_address: where to connect so as to reach a listener's address; by default, there.
         on_failure: called with an error of the store, after which this node must not go on. By
             default the event loop reports it.
-        tls: this node's TLS contexts; None for plain text.
-
-    Attributes:
-        traffic: the bytes on all links.
-        has_unknown_host: set when a certificate was refused that a newer members' list may fit.
-        on_clock_message: handles messages about clocks; by default they are ignored.
     """
 
     def __init__(
@@ -130,7 +121,9 @@ class PeerLinks:
         tls: NodeTls | None = None,
     ) -> None:
         self.has_unknown_host = asyncio.Event()
+        """Set when a certificate was refused that a newer members' list may fit."""
         self.on_clock_message: Callable[[PeerProtocol, ClockMessage], None] = lambda *_: None
+        """Handles messages about clocks; by default they are ignored."""
         self._peer_log = ConnectionLog("peer")
         self._admission = PeerAdmission[PeerProtocol](
             hello,
@@ -183,26 +176,21 @@ class PeerLinks:
         return protocol
 
     def level_raised(self, level: int) -> None:
-        """Reports a rise of the cluster's feature level to `PeerAdmission`."""
         self._admission.level_raised(level, monotonic_us())
         self._carry_out_decisions()
 
     def memory_changed(self, memory_bytes: int) -> None:
-        """Reports a new limit on the process's memory to `PeerAdmission`."""
         self._admission.memory_changed(memory_bytes)
 
     def log_begun(self) -> None:
-        """Reports the node's first entry or snapshot to `PeerAdmission`."""
         self._admission.log_begun()
         self._carry_out_decisions()
 
     def review_founding(self, *, has_waited: bool) -> None:
-        """Has `PeerAdmission` check the founding of the cluster again."""
         self._admission.review_founding(monotonic_us(), has_waited=has_waited)
         self._carry_out_decisions()
 
     def members_changed(self, membership: Membership) -> None:
-        """Applies the members' list, which is new or has become known to be committed."""
         self._admission.members_changed(membership, monotonic_us())
         self._carry_out_decisions()
 
@@ -237,10 +225,9 @@ class PeerLinks:
         for protocol in list(self._open):
             protocol.close()
 
-    # ------------------------------------------------------------------ events of connections
+    # ------------------------------------------------------------------ as `LinkOwner`
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
-        """Returns why a certificate does not prove a node; None if it does."""
         assert self._tls is not None
         if certificate.serial in self._tls.contexts.revoked:  # since the start of its handshake
             return f"the certificate of node {node} was revoked: replace it"
@@ -250,7 +237,6 @@ class PeerLinks:
         return reason
 
     def hello_received(self, protocol: PeerProtocol, theirs: Hello) -> None:
-        """Accepts or refuses the other side."""
         acknowledged = self._listener.acknowledged_by(theirs.sender)
         self._admission.hello_received(
             protocol, protocol.mine, theirs, monotonic_us(), acknowledged=acknowledged
@@ -258,7 +244,6 @@ class PeerLinks:
         self._carry_out_decisions()
 
     def refused(self, protocol: PeerProtocol, error: PeerRefusedError) -> None:
-        """Handles a refusal of the other side."""
         if error.was_removed:
             self._admission.removal_reported(protocol)
             self._listener.removed()
@@ -269,7 +254,6 @@ class PeerLinks:
             self._carry_out_decisions()
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
-        """Passes messages on; none if a part of a large one was delivered, in either direction."""
         if not self._admission.listens_to(sender):
             return
         if messages:
@@ -278,17 +262,14 @@ class PeerLinks:
             self._listener.sign_of_life(sender)
 
     def clock_message_received(self, protocol: PeerProtocol, message: ClockMessage) -> None:
-        """Passes a message about clocks on."""
         self.on_clock_message(protocol, message)
 
     def carrying_changed(self, protocol: PeerProtocol) -> None:
-        """Reports the start or the end of the transfer of a large message."""
         assert protocol.peer is not None
         if self._admission.outgoing(protocol.peer) is protocol:
             self._listener.link_carries(protocol.peer, is_carrying=protocol.is_carrying)
 
     def link_lost(self, protocol: PeerProtocol) -> None:
-        """Handles the end of a connection."""
         self._open.discard(protocol)
         if protocol.is_carrying:
             protocol.is_carrying = False

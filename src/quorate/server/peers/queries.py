@@ -38,16 +38,18 @@ REFUSED_PAUSE_S = 60.0
 """The pause after all answers were refusals: failed logins slow down those of the same address."""
 _ANSWER_TIMEOUT_S = 2.0
 
-READ_PERIOD_S = 0.5
+CLOCK_PERIOD_S = 0.5
 
 log = logging.getLogger("quorate")
+
+
+# --------------------------------------------------------------------- relayed commands
 
 
 class RelayClient:
     """Sends each command over a connection of its own, with the login of its client.
 
     Args:
-        tls: this node's TLS contexts; None for plain text.
         on_reply: gets the ticket of each command and its reply, or an error in its place.
     """
 
@@ -78,23 +80,23 @@ class RelayClient:
         self._on_reply(ticket, reply)
 
 
+# --------------------------------------------------------------------- the members' list
+
+
 async def inquire_when_needed(
     links: PeerLinks,
     cluster_id: str,
     servers: Callable[[], Sequence[str]],
     access: Callable[[], Access],
 ) -> None:
-    """Runs until it is cancelled.
+    """Gives the links a members' list whenever they need one, until it is cancelled.
 
     Args:
-        links: report when a list is needed, and get it.
-        cluster_id: identifies this node's cluster.
         servers: returns the client addresses of the nodes to ask.
-        access: returns how to log in there.
     """
     while True:
         await links.has_unknown_host.wait()
-        answers = await asyncio.gather(*(_ask(server, access()) for server in servers()))
+        answers = await asyncio.gather(*(status_or_error(server, access()) for server in servers()))
         statuses = [answer for answer in answers if isinstance(answer, NodeStatus)]
         refusals = [str(answer) for answer in answers if isinstance(answer, AccessRefusedError)]
         for status in statuses:
@@ -109,24 +111,27 @@ async def inquire_when_needed(
             await asyncio.sleep(INQUIRY_PAUSE_S)
 
 
-async def _ask(server: str, access: Access) -> NodeStatus | NoAnswerError:
+async def status_or_error(server: str, access: Access) -> NodeStatus | NoAnswerError:
     try:
         return await read_status(server, timeout_s=_ANSWER_TIMEOUT_S, access=access)
     except NoAnswerError as error:
         return error
 
 
+# --------------------------------------------------------------------- clocks
+
+
 @contextlib.contextmanager
 def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
-    """Reads the clocks periodically, so that the node notices when one of them is set."""
-    links.on_clock_message = partial(_receive, node)
-    with running_tasks(_keep_asking(node, links)):
+    """Reads this machine's clock and those of the other nodes, until the context is left."""
+    links.on_clock_message = partial(_receive_clock_message, node)
+    with running_tasks(_ask_for_clocks(node, links)):
         yield
 
 
-async def _keep_asking(node: Node, links: PeerLinks) -> None:
+async def _ask_for_clocks(node: Node, links: PeerLinks) -> None:
     while True:
-        await asyncio.sleep(READ_PERIOD_S)
+        await asyncio.sleep(CLOCK_PERIOD_S)
         before = monotonic_us()
         answer = ClockAnswer(before, wall_clock_ms(), 0)
         node.level.dates.answered(node.raft.me, answer, monotonic_us())
@@ -134,7 +139,7 @@ async def _keep_asking(node: Node, links: PeerLinks) -> None:
             link.send_clock_message(ClockQuestion(monotonic_us()))
 
 
-def _receive(node: Node, link: PeerProtocol, message: ClockMessage) -> None:
+def _receive_clock_message(node: Node, link: PeerProtocol, message: ClockMessage) -> None:
     assert link.peer is not None
     dates, now = node.level.dates, monotonic_us()
     if isinstance(message, ClockQuestion):

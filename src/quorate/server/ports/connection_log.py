@@ -20,10 +20,7 @@ class ConnectionLog:
     def warn(self, address: tuple[str, int], text: str, now_s: float) -> None:
         """Logs one line, unless this text was logged for this host within the last period.
 
-        Args:
-            address: host and port of the other end. With each connection the port changes.
-            text: what is wrong.
-            now_s: seconds of a monotonic clock.
+        The port does not count: it changes with each connection. `now_s` is monotonic.
         """
         logged = self._logged
         while logged and now_s - next(iter(logged.values())) >= LOG_PERIOD_S:

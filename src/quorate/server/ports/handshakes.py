@@ -55,7 +55,6 @@ class Handshakes:
         successor: makes the protocol for a connection; its argument is None for plain text.
         plain_refusal: the answer to plain text; None if that is accepted.
         limit: the most pending connections.
-        log: records the refusals.
     """
 
     def __init__(
@@ -82,7 +81,6 @@ class Handshakes:
         self._working: asyncio.Task[None] | None = None
 
     def new_protocol(self) -> asyncio.BaseProtocol:
-        """Returns the protocol for a new connection."""
         return _Handshake(self)
 
     def close(self) -> None:
@@ -104,7 +102,6 @@ class Handshakes:
             self._pending.oldest_of_busiest().expire(reason)
 
     def remove(self, handshake: "_Handshake") -> None:
-        """Forgets a connection."""
         self._pending.discard(handshake)
         self._waiting.discard(handshake)
 
@@ -128,6 +125,14 @@ class Handshakes:
             self._credited_at = now
             if self._credit_us < 0:
                 await asyncio.sleep(-self._credit_us / TIME_SHARE / 1e6)
+
+
+def handshake_limit() -> int:
+    """Returns how many TLS handshakes may be pending on a port: an eighth of the files at most."""
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return (
+        MAX_TLS_HANDSHAKES if soft == resource.RLIM_INFINITY else min(MAX_TLS_HANDSHAKES, soft // 8)
+    )
 
 
 def _compute(batch: list["_Handshake"]) -> int:
@@ -261,7 +266,6 @@ class _Handshake(asyncio.BufferedProtocol):
         self.abort()
 
     def abort(self) -> None:
-        """Ends the connection at once."""
         self._leave()
         self._transport.abort()
 
@@ -302,11 +306,3 @@ class _Handshake(asyncio.BufferedProtocol):
 
     def _log(self, text: str) -> None:
         self._owner.refusals.warn((self._host, self._port), text, asyncio.get_running_loop().time())
-
-
-def handshake_limit() -> int:
-    """Returns how many TLS handshakes may be pending on a port: an eighth of the files at most."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return (
-        MAX_TLS_HANDSHAKES if soft == resource.RLIM_INFINITY else min(MAX_TLS_HANDSHAKES, soft // 8)
-    )

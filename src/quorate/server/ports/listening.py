@@ -17,6 +17,7 @@ import socket
 import stat
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -34,7 +35,7 @@ FOLLOW_NAMES_S = 5.0
 _FIRST_FREE_PORT = 1024
 
 MAX_PATH_BYTES = 103
-"""What `sockaddr_un` holds on macOS; on Linux it is 107."""
+"""The longest path of a Unix socket: what `sockaddr_un` holds on macOS; on Linux it is 107."""
 DEFAULT_PERMISSIONS = 0o600
 
 log = logging.getLogger("quorate")
@@ -44,24 +45,23 @@ class CannotListenError(Exception):
     """The server cannot listen on an address; the text says why and what to do."""
 
 
-class Listeners:
-    """Sockets that accept connections, until they are closed.
+# --------------------------------------------------------------------- TCP
 
-    Attributes:
-        sockets: one for each address of the machine.
-        names: host names among the given addresses, which are looked up periodically.
-    """
+
+class Listeners:
+    """Sockets that accept connections, until they are closed."""
 
     def __init__(self) -> None:
         self.sockets: list[socket.socket] = []
         self.names: list[Address] = []
+        """Host names among the given addresses, which are looked up periodically."""
         self._servers: list[asyncio.Server] = []
         self._following: asyncio.Task[None] | None = None
 
     @property
     def addresses(self) -> tuple[str, ...]:
         """The bound addresses, `HOST:PORT`, without names."""
-        return tuple(_shown(*_bound(listening)) for listening in self.sockets)
+        return tuple(shown_address(listening.getsockname()) for listening in self.sockets)
 
     def accepts(self, host: HostAddress, port: int) -> bool:
         """Whether one of the sockets accepts connections to this address."""
@@ -102,7 +102,7 @@ class Listeners:
                     # The machine may not have it yet, or too many files are open: try again later.
                     with contextlib.suppress(OSError):
                         await self._accept_at(host_address, name.port, protocol)
-                        new = _shown(host_address.text, name.port)
+                        new = shown_address((host_address.text, name.port))
                         log.info("%s leads elsewhere now: listening on %s too", name.host, new)
 
     async def _accept_at(
@@ -180,7 +180,7 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str) -> No
                 "%s leads to %s too, which this machine does not have", host, host_address.text
             )
             continue
-        shown = _shown(host_address.text, port)
+        shown = shown_address((host_address.text, port))
         leads_there = "" if shown == address else f", which is {shown} here"
         advice = _advice(failure, port, option)
         raise CannotListenError(
@@ -223,7 +223,11 @@ def _takes_both_families(listening: socket.socket) -> bool:
     )
 
 
-def _shown(host: str, port: int) -> str:
+def shown_address(address: tuple[Any, ...] | None) -> str:
+    """Returns an address of a socket as `HOST:PORT`. One of IPv6 has four parts."""
+    if not address:
+        return ""
+    host, port = address[:2]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -265,16 +269,16 @@ def _or_elsewhere(option: str) -> str:
     return option and f", or say with {option} where to listen"
 
 
-class UnixSocketSettings(msgspec.Struct, frozen=True):
-    """Where the socket is, and which users may connect.
+# --------------------------------------------------------------------- the Unix socket
 
-    Attributes:
-        path: an absolute path of at most `MAX_PATH_BYTES`.
-        permissions: the mode of its file. Connecting needs the permission to write.
-    """
+
+class UnixSocketSettings(msgspec.Struct, frozen=True):
+    """Where the socket is, and which users may connect."""
 
     path: str
+    """An absolute path of at most `MAX_PATH_BYTES`."""
     permissions: int = DEFAULT_PERMISSIONS
+    """The mode of its file. Connecting needs the permission to write."""
 
 
 class UnixListener:

@@ -32,10 +32,6 @@ class NodeTls:
 
     Raises:
         CertificateError: the files cannot be used.
-
-    Attributes:
-        contexts: what new connections use.
-        problem: why the files cannot be used as they are now; empty if they can.
     """
 
     def __init__(self, settings: TlsSettings, node: int, peer_address: str) -> None:
@@ -46,6 +42,7 @@ class NodeTls:
         self._contents = self._read_contents()
         self.contexts = self._load()
         self.problem = ""
+        """Why the files cannot be used as they are now; empty if they can."""
         self._is_reload_due = asyncio.Event()
         self._next_warning_ms = 0
         self._watching: asyncio.Task[None] | None = None

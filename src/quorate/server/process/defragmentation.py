@@ -1,4 +1,4 @@
-"""Makes a server's process follow its data down: when `quorate.moving` runs, and how fast.
+"""Shrinks a server's process after deletions: decides when `quorate.moving` runs, and how fast.
 
 The *excess* is the memory of the process beyond its size at the start, its data and its log. Some
 of it may be in use, by clients for example. Only a run can tell, so the excess that a run leaves is
@@ -45,21 +45,17 @@ log = logging.getLogger("quorate")
 
 
 class MemoryUse(NamedTuple):
-    """The memory of a process, in bytes.
-
-    Attributes:
-        resident: all that it has.
-        startup: what it had before it loaded its data.
-        content: the computed size of its data, and the length of its log.
-        limit: what it may use; 0 if that is unknown.
-        is_walked: whether a snapshot or a digest is being taken, which keeps deleted data alive.
-    """
+    """The memory of a process, in bytes."""
 
     resident: int
     startup: int
+    """What it had before it loaded its data."""
     content: int
+    """The computed size of its data, and the length of its log."""
     limit: int
+    """What it may use; 0 if that is unknown."""
     is_walked: bool = False
+    """Whether a snapshot or a digest is being taken, which keeps deleted data alive."""
 
     @property
     def excess(self) -> int:
@@ -162,7 +158,7 @@ class Defragmenter:
         for _ in range(2):
             drop_spare_objects()
             yield
-            # The originals that are kept must not end the node.
+            # A round keeps the originals beside their copies, which must not exhaust the memory.
             self._ceiling = max(use.limit * _FULL_SHARE, resident_bytes() + use.limit // 64)
             self._is_full = False
             moves = chain(machine.move(mover), node.raft.move_log(mover), node.meter.move(mover))

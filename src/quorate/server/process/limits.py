@@ -36,7 +36,7 @@ OTHER_FILES = (
 FILES_PER_HTTP_CONNECTION = 3
 """Its own socket, the socket of a pending handshake, and one to a node that is being added."""
 
-CHECK_PERIOD_S = 1.0
+CHECK_MEMORY_S = 1.0
 
 log = logging.getLogger("quorate")
 
@@ -74,12 +74,7 @@ def fit_open_files(
 
 
 class MemoryLimit:
-    """The memory that the process may use now.
-
-    Args:
-        config: has the memory at the start.
-        read_cgroup_limit: see `ServerEnvironment`.
-    """
+    """The memory that the process may use now."""
 
     def __init__(self, config: ServerConfig, read_cgroup_limit: Callable[[], int | None]) -> None:
         self._config = config
@@ -96,7 +91,7 @@ class MemoryLimit:
             running.node.memory_changed(size)
             running.links.memory_changed(size)
             while self._memory.size == size:
-                await asyncio.sleep(CHECK_PERIOD_S)
+                await asyncio.sleep(CHECK_MEMORY_S)
                 self._check()
             log.log(
                 logging.WARNING if self._memory.size < size else logging.INFO,

@@ -107,7 +107,6 @@ class BackgroundOutput(io.BufferedIOBase):
 
     Args:
         descriptor: the open file, which the caller has to close.
-        line_format: formats the notice that lines were lost.
     """
 
     def __init__(self, descriptor: int, line_format: LineFormat = text_line) -> None:

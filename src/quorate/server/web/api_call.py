@@ -39,25 +39,20 @@ _STATUSES = {
 
 @dataclass(frozen=True, slots=True)
 class ApiCall:
-    """One request that was admitted.
-
-    Attributes:
-        request: the HTTP request.
-        client: a connection to the node, logged in if the request has a login.
-        access: the login and TLS for connections to other nodes.
-        node: for reading only, and only after a command of `client` has proved the permission.
-        store: the node's store, with the same restriction as `node`.
-    """
+    """One request that was admitted."""
 
     request: HttpRequest
     client: "NodeClient"
+    """A connection to the node, logged in if the request has a login."""
     access: Access
+    """The login and TLS for connections to other nodes."""
     node: Node
+    """For reading only, and only after a command of `client` has proved the permission."""
     store: Store
+    """Under the same restriction as `node`."""
 
     @property
     def user(self) -> bytes:
-        """The name of the user."""
         return self.access.username or b"default"
 
     async def check_admitted(self) -> None:
@@ -72,26 +67,11 @@ class ApiCall:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"wrong arguments: {error}") from error
 
 
-def checked(reply: ReceivedReply) -> Any:  # noqa: ANN401 - the command decides the shape
-    """Returns a reply, or raises `HttpError` if it is an error."""
-    if isinstance(reply, ErrorReply):
-        raise http_error(reply)
-    return reply
-
-
-def http_error(reply: ErrorReply) -> HttpError:
-    return HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))
-
-
 class NodeClient:
     """One connection to the node. Its calls raise `HttpError` if the node has ended it.
 
     Args:
-        clients: the node's client connections, to which this one is added.
         addresses: the HTTP client's address and the local one.
-
-    Attributes:
-        id: the connection's id, as in `CLIENT LIST`.
     """
 
     def __init__(self, clients: Clients, addresses: tuple[str, str]) -> None:
@@ -104,6 +84,7 @@ class NodeClient:
         self._end: HttpError | None = None
         self._has_changed = asyncio.Event()
         self.id = clients.connected(self, addresses)
+        """The connection's id, as in `CLIENT LIST`."""
 
     async def call(self, *arguments: bytes | str | int) -> Any:  # noqa: ANN401 - as `checked`
         """Returns the reply to a command, or raises `HttpError` if it is an error."""
@@ -128,7 +109,6 @@ class NodeClient:
         checked(await self.next_reply())
 
     def close(self) -> None:
-        """Disconnects."""
         self.abort()
         asyncio.get_running_loop().call_soon(self._clients.lost, self.id)
 
@@ -164,7 +144,6 @@ class NodeClient:
     # ------------------------------------------------------------------ `ClientConnection`
 
     def send(self, data: bytes) -> None:
-        """Parses replies."""
         self._reply_bytes += len(data)
         if self._reply_bytes > MAX_REPLY_BYTES:
             self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")
@@ -184,10 +163,19 @@ class NodeClient:
     close_when_sent = finish_when_sent = abort
 
     def pause_reading(self) -> None:
-        """Stops passing commands to the node."""
         self._is_paused = True
 
     def resume_reading(self) -> None:
-        """Resumes passing commands to the node."""
         self._is_paused = False
         asyncio.get_running_loop().call_soon(self._feed)
+
+
+def checked(reply: ReceivedReply) -> Any:  # noqa: ANN401 - the command decides the shape
+    """Returns a reply, or raises `HttpError` if it is an error."""
+    if isinstance(reply, ErrorReply):
+        raise http_error(reply)
+    return reply
+
+
+def http_error(reply: ErrorReply) -> HttpError:
+    return HttpError(_STATUSES.get(reply.code, HTTPStatus.SERVICE_UNAVAILABLE), str(reply))

@@ -1,6 +1,7 @@
 """HTTP/1.1 on one connection: requests are read within limits, and answered one after the other.
 
-It holds one read and one write at most, so a client that floods or does not read takes no memory.
+A connection holds one read and one write at most. So a client that floods, or does not read, takes
+no memory.
 """
 
 import asyncio
@@ -16,7 +17,8 @@ import h11
 import msgspec
 
 from quorate.runtime.tls.session import RECORD_BYTES, TlsSession
-from quorate.server.clients.connection import LINGER_S, shown_address
+from quorate.server.clients.connection import LINGER_S
+from quorate.server.ports.listening import shown_address
 
 Headers = tuple[tuple[str, str], ...]
 
@@ -46,24 +48,21 @@ _COMMON_HEADERS = (
 )
 
 
+# --------------------------------------------------------------------- as the routes see it
+
+
 @dataclass(frozen=True, slots=True)
 class HttpRequest:
-    """A complete request.
-
-    Attributes:
-        method: the HTTP method, such as `GET`.
-        path: the target without its query string.
-        headers: the values by lower-case name.
-        body: empty if there is none.
-        addresses: the client's address and the local one, each `HOST:PORT`.
-        tls: the session of the connection; None for plain text.
-    """
+    """A complete request."""
 
     method: str
     path: str
+    """The target without its query string."""
     headers: Mapping[str, str]
+    """The values by lower-case name."""
     body: bytes
     addresses: tuple[str, str]
+    """The client's address and the local one, each `HOST:PORT`."""
     tls: TlsSession | None
 
 
@@ -104,17 +103,14 @@ def json_response(value: object) -> HttpResponse:
     return HttpResponse(msgspec.json.encode(value), "application/json")
 
 
+# --------------------------------------------------------------------- the connection
+
+
 class HttpStream(asyncio.BufferedProtocol):
-    """One connection.
+    """The bytes of one connection, with or without TLS, for a task that awaits them.
 
     Args:
-        on_open: called when the connection can be used.
         tls: a session that has finished its handshake; None for plain text.
-
-    Attributes:
-        host: the client's IP address.
-        addresses: the client's address and the local one, each `HOST:PORT`.
-        lost: done when the connection has ended.
     """
 
     def __init__(
@@ -122,8 +118,10 @@ class HttpStream(asyncio.BufferedProtocol):
     ) -> None:
         self.tls = tls
         self.host = ""
+        """The client's IP address."""
         self.addresses = ("", "")
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """Done when the connection has ended."""
         self._on_open = on_open
         self._transport: asyncio.Transport
         self._buffer = memoryview(bytearray(RECORD_BYTES))
@@ -136,7 +134,6 @@ class HttpStream(asyncio.BufferedProtocol):
     # ------------------------------------------------------------------ events of the socket
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Reports the connection."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._transport.set_write_buffer_limits(high=0)
         client, own = (transport.get_extra_info(side) for side in ("peername", "sockname"))
@@ -150,7 +147,6 @@ class HttpStream(asyncio.BufferedProtocol):
         self._handle_input(data)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's signature
-        """Returns where to read to."""
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
@@ -164,15 +160,12 @@ class HttpStream(asyncio.BufferedProtocol):
         return True
 
     def pause_writing(self) -> None:
-        """Lets `send` wait."""
         self._is_writable.clear()
 
     def resume_writing(self) -> None:
-        """Lets `send` return."""
         self._is_writable.set()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Completes `lost`."""
         self.lost.set_result(None)
 
     def _handle_input(self, data: bytes) -> None:
@@ -221,7 +214,6 @@ class HttpStream(asyncio.BufferedProtocol):
                     pass
 
     def abort(self) -> None:
-        """Closes the connection at once."""
         self._transport.abort()
 
     def _write(self, data: bytes) -> None:
@@ -234,14 +226,11 @@ RequestHandler = Callable[[HttpRequest, contextlib.ExitStack], Awaitable[HttpRes
 
 
 class HttpConnection:
-    """The requests of one connection.
-
-    Attributes:
-        is_waiting: whether the connection is waiting for a complete request.
-    """
+    """The requests of one connection."""
 
     def __init__(self, stream: HttpStream, handler: RequestHandler, *, timeout_s: float) -> None:
         self.is_waiting = True
+        """Whether the connection is waiting for a complete request."""
         self._stream = stream
         self._handler = handler
         self._timeout_s = timeout_s

@@ -30,7 +30,7 @@ SHOWN_FIELDS = 32
 SHOWN_GROUPS = 20
 SHOWN_CONSUMERS = 50
 """Of each group."""
-NO_SUCH_KEY = "there is no such key: it may have expired"
+_NO_SUCH_KEY = "there is no such key: it may have expired"
 _SEPARATOR = b":"
 _LENGTH_COMMANDS = {
     b"string": "STRLEN",
@@ -44,14 +44,17 @@ _LENGTH_COMMANDS = {
 _Cursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}\Z")]  # too large for JavaScript
 _ValueCursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}(-[0-9]{1,20})?\Z")]
 """For a stream, the id of the last entry that was shown."""
-DatabaseNumber = Annotated[int, msgspec.Meta(ge=0, le=15)]
+_DatabaseNumber = Annotated[int, msgspec.Meta(ge=0, le=15)]
 
 _Seconds = Annotated[int, msgspec.Meta(ge=1)]  # `EXPIRE` deletes the key at 0
 _HAS_CHANGED = "the key has changed since the page showed it, so nothing was done: look at it again"
 
 
+# --------------------------------------------------------------------- showing
+
+
 class _Search(msgspec.Struct, forbid_unknown_fields=True):
-    database: DatabaseNumber = 0
+    database: _DatabaseNumber = 0
     prefix: bytes = b""
     contains: bytes = b""
     cursor: _Cursor = "0"
@@ -59,7 +62,7 @@ class _Search(msgspec.Struct, forbid_unknown_fields=True):
 
 class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     key: bytes
-    database: DatabaseNumber = 0
+    database: _DatabaseNumber = 0
     cursor: _ValueCursor = "0"
 
 
@@ -73,7 +76,7 @@ class Excerpt(msgspec.Struct):
 async def list_keys(call: ApiCall) -> HttpResponse:
     """Lists the keys with a prefix, grouped by longer prefixes unless a text is searched for."""
     search, client = call.arguments(_Search), call.client
-    await select(client, search.database)
+    await _select(client, search.database)
     pattern = literal(search.prefix) + b"*"
     if search.contains:
         pattern += literal(search.contains) + b"*"
@@ -97,13 +100,13 @@ async def show_key(call: ApiCall) -> HttpResponse:
     """Describes a key, and lists the rows of its value from a cursor on."""
     lookup, client = call.arguments(_Lookup), call.client
     key = lookup.key
-    await select(client, lookup.database)
+    await _select(client, lookup.database)
     kind, ttl_ms, memory = await client.pipeline(
         ("TYPE", key), ("PTTL", key), ("MEMORY", "USAGE", key)
     )
     kind = checked(kind)
     if kind not in _LENGTH_COMMANDS:
-        raise HttpError(HTTPStatus.NOT_FOUND, NO_SUCH_KEY)
+        raise HttpError(HTTPStatus.NOT_FOUND, _NO_SUCH_KEY)
     length = await client.call(_LENGTH_COMMANDS[kind], key)
     memory = memory if isinstance(memory, int) else None  # the user may lack the permission
     count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
@@ -199,7 +202,7 @@ def _rows(elements: list[bytes], width: int) -> list[list[Excerpt]]:
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
 
-async def select(client: NodeClient, database: int) -> None:
+async def _select(client: NodeClient, database: int) -> None:
     if database:  # a user of database 0 needs no permission for `SELECT`
         await client.call("SELECT", database)
 
@@ -209,9 +212,12 @@ def literal(text: bytes) -> bytes:
     return re.sub(rb"[\\*?\[]", rb"\\\g<0>", text)
 
 
+# --------------------------------------------------------------------- changing
+
+
 class _Key(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     key: bytes
-    database: DatabaseNumber = 0
+    database: _DatabaseNumber = 0
 
 
 class _Creation(_Key):
@@ -235,7 +241,7 @@ class _Deletion(_Key):
 async def create(call: ApiCall) -> HttpResponse:
     """Creates a string, unless the key exists."""
     new, client = call.arguments(_Creation), call.client
-    await select(client, new.database)
+    await _select(client, new.database)
     expiry = () if new.ttl_s is None else ("EX", new.ttl_s)
     if await client.call("SET", new.key, new.value, "NX", *expiry) is None:
         raise HttpError(HTTPStatus.CONFLICT, "this key exists: edit it, or choose another name")
@@ -245,7 +251,7 @@ async def create(call: ApiCall) -> HttpResponse:
 async def edit(call: ApiCall) -> HttpResponse:
     """Replaces a string that is still as the user has seen it, and keeps its time to live."""
     change, client = call.arguments(_Edit), call.client
-    await select(client, change.database)
+    await _select(client, change.database)
     if await client.call("SET", change.key, change.value, "IFEQ", change.seen, "KEEPTTL") is None:
         raise HttpError(HTTPStatus.CONFLICT, _HAS_CHANGED)
     return text_response("the value is saved")
@@ -254,25 +260,25 @@ async def edit(call: ApiCall) -> HttpResponse:
 async def expire(call: ApiCall) -> HttpResponse:
     """Sets or removes a key's time to live."""
     change, client = call.arguments(_Expiry), call.client
-    await select(client, change.database)
+    await _select(client, change.database)
     if change.ttl_s is None:
         exists = await client.call("PERSIST", change.key) or await client.call("EXISTS", change.key)
     else:
         exists = await client.call("EXPIRE", change.key, change.ttl_s)
     if not exists:
-        raise HttpError(HTTPStatus.NOT_FOUND, NO_SUCH_KEY)
+        raise HttpError(HTTPStatus.NOT_FOUND, _NO_SUCH_KEY)
     return text_response("the time to live is " + ("removed" if change.ttl_s is None else "set"))
 
 
 async def delete(call: ApiCall) -> HttpResponse:
     """Deletes a key; with `seen`, only if it is that string."""
     chosen, client = call.arguments(_Deletion), call.client
-    await select(client, chosen.database)
+    await _select(client, chosen.database)
     if chosen.seen is not None:
         if not await _delete_if_equal(client, chosen.key, chosen.seen):
             raise HttpError(HTTPStatus.CONFLICT, _HAS_CHANGED)
     elif not await client.call("DEL", chosen.key):
-        raise HttpError(HTTPStatus.NOT_FOUND, NO_SUCH_KEY)
+        raise HttpError(HTTPStatus.NOT_FOUND, _NO_SUCH_KEY)
     return text_response("the key is deleted")
 
 

@@ -48,6 +48,9 @@ _BACKUP_STATUSES = {
 }
 
 
+# --------------------------------------------------------------------- leader and members
+
+
 class _Chosen(msgspec.Struct, forbid_unknown_fields=True):
     node: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODE_ID)]
 
@@ -96,23 +99,6 @@ async def add(call: ApiCall) -> HttpResponse:
     await _carry_out(call, addition(new, learner=wanted.learner, waits_for_vote=False))
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
     return text_response(f"node {new.id} is a member{vote}")
-
-
-async def snapshot(call: ApiCall) -> HttpResponse:
-    """Takes a snapshot of everything that this node has applied, and waits until it is stored."""
-    goal = call.node.status().last_applied
-    await call.client.call("QUORATE.SNAPSHOT")
-    for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
-        await asyncio.sleep(_POLL_S)
-        status = call.node.status()
-        if status.snapshot_index >= goal:
-            index = status.snapshot_index
-            return text_response(f"node {status.id} has a snapshot up to index {index}")
-        if status.snapshot_has_failed and status.snapshot_taking is None:
-            text = "the node has no room on its disk for a snapshot: free some space"
-            raise HttpError(HTTPStatus.INSUFFICIENT_STORAGE, text)
-    text = f"the snapshot is not complete after {SNAPSHOT_TIMEOUT_S:g} s; it continues"
-    raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, text)
 
 
 async def _check_may_request(call: ApiCall, subcommand: str) -> None:
@@ -209,8 +195,31 @@ async def _new_node(call: ApiCall, text: str) -> NodeStatus:
     return new
 
 
+# --------------------------------------------------------------------- snapshots and backups
+
+
+async def snapshot(call: ApiCall) -> HttpResponse:
+    """Takes a snapshot of everything that this node has applied, and waits until it is stored."""
+    goal = call.node.status().last_applied
+    await call.client.call("QUORATE.SNAPSHOT")
+    for _ in range(round(SNAPSHOT_TIMEOUT_S / _POLL_S)):
+        await asyncio.sleep(_POLL_S)
+        status = call.node.status()
+        if status.snapshot_index >= goal:
+            index = status.snapshot_index
+            return text_response(f"node {status.id} has a snapshot up to index {index}")
+        if status.snapshot_has_failed and status.snapshot_taking is None:
+            text = "the node has no room on its disk for a snapshot: free some space"
+            raise HttpError(HTTPStatus.INSUFFICIENT_STORAGE, text)
+    text = f"the snapshot is not complete after {SNAPSHOT_TIMEOUT_S:g} s; it continues"
+    raise HttpError(HTTPStatus.GATEWAY_TIMEOUT, text)
+
+
 async def backup(call: ApiCall) -> HttpResponse:
-    """Responds with a tar file that has every write that was acknowledged before the request."""
+    """Responds with a tar file that has every write that was acknowledged before the request.
+
+    It is read by `QUORATE.BACKUP`, as fast as the client takes it.
+    """
     try:
         prepared = await prepare_backup(call.client, timeout_s=SNAPSHOT_TIMEOUT_S)
     except BackupRefusedError as error:
@@ -221,13 +230,13 @@ async def backup(call: ApiCall) -> HttpResponse:
     cluster = cluster_in_file_name(identity.cluster_id)
     name = f"{cluster}-node-{identity.node}-index-{prepared.last_index}.tar"
     return HttpResponse(
-        Download(prepared.size, _pieces(call.client, prepared.size)),
+        Download(prepared.size, _backup_body(call.client, prepared.size)),
         "application/x-tar",
         headers=(("Content-Disposition", f'attachment; filename="{name}"'),),
     )
 
 
-async def _pieces(client: NodeClient, size: int) -> AsyncIterator[bytes]:
+async def _backup_body(client: NodeClient, size: int) -> AsyncIterator[bytes]:
     try:
         async for piece in backup_pieces(client, size, window=1):
             yield piece

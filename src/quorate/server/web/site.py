@@ -40,19 +40,38 @@ _CONTENT_TYPES = {
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="Quorate", charset="UTF-8"'),)
 
 _Handler = Callable[[ApiCall], Awaitable[HttpResponse]]
+_CALLS: dict[str, _Handler] = {
+    "/api/add": operations.add,
+    "/api/backup": operations.backup,
+    "/api/clients": views.clients,
+    "/api/cluster": views.cluster,
+    "/api/create": keys.create,
+    "/api/delete": keys.delete,
+    "/api/edit": keys.edit,
+    "/api/expire": keys.expire,
+    "/api/feeds": views.feeds,
+    "/api/key": keys.show_key,
+    "/api/keys": keys.list_keys,
+    "/api/locks": views.locks,
+    "/api/login": views.login,
+    "/api/metrics": views.metrics,
+    "/api/remove": operations.remove,
+    "/api/slow": views.slow_commands,
+    "/api/snapshot": operations.snapshot,
+    "/api/transfer": operations.transfer,
+}
 
 _PRIVATE_DOMAINS = (".localhost", ".local", ".internal")
 """No web site can have a name below these (RFC 6761, RFC 6762, and a resolution of ICANN)."""
 
 READY_TIMEOUT_S = 0.8
-"""How long the read may take. Kubernetes waits 1 s for an answer by default."""
+"""How long the read of `/readyz` may take. Kubernetes waits 1 s for an answer by default."""
 
 
 class Site:
     """Answers the requests to one node, from before its start until its end.
 
     Args:
-        tls: the node's TLS; None for plain text.
         own_addresses: the addresses that the operator gave the node, each `HOST:PORT`.
     """
 
@@ -60,35 +79,15 @@ class Site:
         self._tls = tls
         self._own_names = {parse_address(address).host.lower() for address in own_addresses}
         self._running: RunningNode | None = None
-        self._absence = "the node is starting"
+        self._why_absent = "the node is starting"
         self._assets = _load_assets()
-        self._calls: dict[str, _Handler] = {
-            "/api/add": operations.add,
-            "/api/backup": operations.backup,
-            "/api/clients": views.clients,
-            "/api/cluster": views.cluster,
-            "/api/create": keys.create,
-            "/api/delete": keys.delete,
-            "/api/edit": keys.edit,
-            "/api/expire": keys.expire,
-            "/api/feeds": views.feeds,
-            "/api/key": keys.show_key,
-            "/api/keys": keys.list_keys,
-            "/api/locks": views.locks,
-            "/api/login": views.login,
-            "/api/metrics": views.metrics,
-            "/api/remove": operations.remove,
-            "/api/slow": views.slow_commands,
-            "/api/snapshot": operations.snapshot,
-            "/api/transfer": operations.transfer,
-        }
 
     @contextlib.contextmanager
     def serving(self, running: RunningNode, stop: StopRequest) -> Iterator[None]:
         """Passes requests to the node, until it is asked to stop or the context is left."""
 
         def detach() -> None:
-            self._running, self._absence = None, "the node is stopping"
+            self._running, self._why_absent = None, "the node is stopping"
 
         async def detach_at_stop() -> None:
             await stop.wait()
@@ -107,14 +106,14 @@ class Site:
         if path in {"/livez", "/readyz"}:
             _check_method(request, "GET", "HEAD", "OPTIONS")  # HAProxy's default
             return text_response("alive") if path == "/livez" else await self._readiness(request)
-        check_transport(request, self._tls)
+        _check_transport(request, self._tls)
         if path in self._assets:
             _check_method(request, "GET", "HEAD")
             return self._assets[path]
-        if path in self._calls:
+        if path in _CALLS:
             _check_method(request, "POST")
-            check_same_origin(request)
-            return await self._call(self._calls[path], request, resources)
+            _check_same_origin(request)
+            return await self._call(_CALLS[path], request, resources)
         if path != "/metrics":
             text = "there is no such path: use /, /livez, /readyz or /metrics"
             raise HttpError(HTTPStatus.NOT_FOUND, text)
@@ -130,9 +129,9 @@ class Site:
     async def _readiness(self, request: HttpRequest) -> HttpResponse:
         reason = None
         if self._running is not None:
-            reason = await why_not_ready(self._running, request.addresses)
+            reason = await _why_not_ready(self._running, request.addresses)
         if self._running is None:  # it may have begun to stop meanwhile
-            reason = self._absence
+            reason = self._why_absent
         if reason is None:
             return text_response("ready")
         return text_response(f"not ready: {reason}", HTTPStatus.SERVICE_UNAVAILABLE)
@@ -142,15 +141,15 @@ class Site:
     ) -> HttpResponse:
         running = self._running
         if running is None:
-            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, self._absence)
-        name, password = credentials_in(request) or (None, None)
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, self._why_absent)
+        name, password = _credentials_in(request) or (None, None)
         access = Access(name, password, None if self._tls is None else self._tls.as_client())
         with contextlib.ExitStack() as stack:
             client = NodeClient(running.driver.clients, request.addresses)
             stack.callback(client.close)
             needs_password = running.node.gateway.clients.is_unauthenticated(client.id)
             if not needs_password:
-                check_host(request, self._own_names)
+                _check_host(request, self._own_names)
             # Not pipelined: after a refusal, the next commands would run as `default`.
             if access.login:
                 await client.call(*access.login)
@@ -177,7 +176,10 @@ def _load_assets() -> dict[str, HttpResponse]:
     return assets
 
 
-def check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
+# --------------------------------------------------------------------- admission
+
+
+def _check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
     """Requires TLS and a client certificate, if the client port requires them."""
     if tls is None:
         return
@@ -188,7 +190,7 @@ def check_transport(request: HttpRequest, tls: NodeTls | None) -> None:
         raise HttpError(HTTPStatus.FORBIDDEN, "this node asks for a certificate of the client")
 
 
-def check_host(request: HttpRequest, own_names: Collection[str]) -> None:
+def _check_host(request: HttpRequest, own_names: Collection[str]) -> None:
     """Refuses a name that a web site may have pointed at this node (DNS rebinding).
 
     With TLS, the browser has compared the name with the certificate.
@@ -204,7 +206,7 @@ def check_host(request: HttpRequest, own_names: Collection[str]) -> None:
         )
 
 
-def check_same_origin(request: HttpRequest) -> None:
+def _check_same_origin(request: HttpRequest) -> None:
     """Refuses a call that another web site has made.
 
     A browser sends JSON to another origin only if that origin has agreed, which a node never does.
@@ -219,7 +221,7 @@ def check_same_origin(request: HttpRequest) -> None:
         raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send Content-Type: application/json")
 
 
-def credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
+def _credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
     """Returns name and password of the request's login (RFC 7617); None if it has none."""
     header = request.headers.get("authorization")
     if header is None:
@@ -234,9 +236,12 @@ def credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
     return name or b"default", password
 
 
-async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
+# --------------------------------------------------------------------- readiness
+
+
+async def _why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str | None:
     """Makes a linearizable read; returns None if it succeeds, or only waits for a long command."""
-    if reason := _known_obstacle(running.node.status()):
+    if reason := _reason_in_status(running.node.status()):
         return reason
     replica = running.node.replica
     if replica.is_working(monotonic_us()):
@@ -254,7 +259,7 @@ async def why_not_ready(running: RunningNode, addresses: tuple[str, str]) -> str
     return None
 
 
-def _known_obstacle(status: NodeStatus) -> str | None:
+def _reason_in_status(status: NodeStatus) -> str | None:
     """Uses a finding's generic text, because its details may reveal addresses and paths."""
     names = {each.name for each in findings_of(status) if each.prevents_serving}
     # Without a leader there may be a more exact reason.

@@ -33,6 +33,9 @@ _LOCKS_SCRIPT = files(__package__).joinpath("locks.lua").read_bytes()
 _LIMITS = (SHOWN_LOCKS, MAX_LOCK_SCANS, SCAN_COUNT, SHOWN_CONTENDERS, SHOWN_TEXT_BYTES)
 
 
+# --------------------------------------------------------------------- the cluster and this node
+
+
 async def login(call: ApiCall) -> HttpResponse:
     """Returns the user, this node and its cluster, and whether there are other users."""
     await call.check_admitted()
@@ -103,6 +106,9 @@ async def slow_commands(call: ApiCall) -> HttpResponse:
     names = ("id", "date_s", "duration_us", "words", "address", "name")
     entries = await call.client.call("SLOWLOG", "GET", MAX_SLOW_COMMANDS)
     return json_response([dict(zip(names, entry, strict=True)) for entry in entries])
+
+
+# --------------------------------------------------------------------- locks and feeds
 
 
 class _NameFilter(msgspec.Struct, forbid_unknown_fields=True):
