@@ -12,8 +12,7 @@ import sys
 
 from tests.support import running
 
-from quorate.cli.common.streams import prepare_streams
-from quorate.cli.main import run
+from quorate.cli.main import prepare_streams, run
 
 
 def quorate(*arguments, stdin=b"", env=None):

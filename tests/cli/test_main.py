@@ -14,7 +14,7 @@ from quorate.cli.command_table import COMMANDS
 from quorate.cli.common.parameters import variables_of
 from quorate.cli.environment import unknown_variables
 from quorate.cli.main import cli
-from quorate.cli.serve.command import serve
+from quorate.cli.serve.serve import serve
 
 STATUS = "status --servers 127.0.0.1:1 --json"
 NO_ANSWER = "quorate: error: none of these nodes answers: run `quorate explain` to find out why\n"

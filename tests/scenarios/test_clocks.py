@@ -87,7 +87,7 @@ def test_no_module_reads_the_wall_clock():
         ("node/findings/files.py", "from datetime"),
         ("cli/cluster/status.py", "from datetime"),
         # These only format and parse the dates of an archive.
-        *{("archive/names.py", "from datetime"), ("cli/common/point_in_time.py", "from datetime")},
+        *{("archive/names.py", "from datetime"), ("cli/backups/point_in_time.py", "from datetime")},
         ("runtime/stores/s3.py", "from datetime"),
         ("runtime/files/unpacking.py", "mktime"),  # converts the date of a file in a zip file
         # To tell a process from another one of the same boot, on a copy of its directory; and for
@@ -102,5 +102,5 @@ def test_no_module_reads_the_wall_clock():
         },
         # Leases count on CLOCK_BOOTTIME, which is monotonic.
         ("client/clerk/locks/clock.py", "clock_gettime_ns"),
-        *{("cli/coordination/linux.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},
+        *{("cli/coordination/guard.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},
     }

@@ -1,1 +1,5 @@
-"""The `quorate` command. Each command is a module that is imported only when it is used."""
+"""The `quorate` command: it parses and prints.
+
+`main` finds a command in `command_table`, and imports its module only then. That module has the
+command's name. Commands that share code are in a folder, and `common/` has what all may use.
+"""

@@ -17,11 +17,9 @@ class ListedCommand(NamedTuple):
 GROUPS = {
     "Run a cluster": {
         "up": ListedCommand(
-            "quorate.cli.up.command", "Runs a cluster on this machine until Ctrl-C or SIGTERM."
+            "quorate.cli.up.up", "Runs a cluster on this machine until Ctrl-C or SIGTERM."
         ),
-        "serve": ListedCommand(
-            "quorate.cli.serve.command", "Runs one node until SIGTERM or Ctrl-C."
-        ),
+        "serve": ListedCommand("quorate.cli.serve.serve", "Runs one node until SIGTERM or Ctrl-C."),
         "status": ListedCommand("quorate.cli.cluster.status", "Shows the state of each node."),
         "explain": ListedCommand(
             "quorate.cli.cluster.explain", "Says what is wrong with the cluster and what to do."
@@ -29,7 +27,7 @@ GROUPS = {
     },
     "Use the data": {
         "shell": ListedCommand(
-            "quorate.cli.shell.command",
+            "quorate.cli.shell.shell",
             "Runs a command such as GET greeting, or opens a prompt.",
         ),
         "get": ListedCommand("quorate.cli.operations", "Prints the value of KEY."),
@@ -61,11 +59,11 @@ GROUPS = {
     },
     "Move and save data": {
         "import": ListedCommand(
-            "quorate.cli.transfer.importing",
+            "quorate.cli.import_",
             "Copies the data of a Redis, a Valkey or a file into a cluster.",
         ),
         "export": ListedCommand(
-            "quorate.cli.transfer.export",
+            "quorate.cli.export",
             "Writes one consistent state as JSON Lines, to FILE or standard output.",
         ),
         "backup": ListedCommand(
@@ -107,7 +105,7 @@ GROUPS = {
             "Accepts a finding about the archive, and clears it on all nodes.",
         ),
         "bench": ListedCommand(
-            "quorate.cli.bench.command", "Measures the speed of a cluster, or of a disk."
+            "quorate.cli.bench.bench", "Measures the speed of a cluster, or of a disk."
         ),
     },
     "Test Quorate itself": {

@@ -34,8 +34,8 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.
     from difflib import get_close_matches  # noqa: PLC0415
 
-    from quorate.cli.serve.command import serve  # noqa: PLC0415
     from quorate.cli.serve.options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
+    from quorate.cli.serve.serve import serve  # noqa: PLC0415
 
     known.append(ADMIN_PASSWORD_VARIABLE)
     known += [name for option in serve.params for name in variables_of(option)]

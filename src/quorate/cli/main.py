@@ -1,7 +1,13 @@
-"""The `quorate` command: finds the subcommand, and turns its failure into one line and a status."""
+"""The `quorate` command: finds the subcommand, and turns its failure into one line and a status.
 
+Before that, it makes standard output and error accept any text, in any encoding. Every command
+pays for what this module imports, so it imports no command and no client.
+"""
+
+import codecs
 import gc
 import importlib
+import io
 import keyword
 import os
 import sys
@@ -14,78 +20,13 @@ from click.core import ParameterSource
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.command_table import COMMANDS, GROUPS
 from quorate.cli.common.parameters import show_help_without_command, variables_of
-from quorate.cli.common.streams import prepare_streams
 from quorate.cli.environment import unknown_variables
 from quorate.cli.serve.log_format import anticipate_log_format
 from quorate.compilation import BUILD
 from quorate.runtime.files.system_errors import explained
 
-
-class _LazyGroup(click.Group):
-    """Imports a command's module only when that command is used, so that `quorate get` is quick."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        try:
-            return super().parse_args(ctx, args)
-        except click.NoSuchOption as error:
-            raise click.UsageError(
-                f"No such option {error.option_name} before the command: put options after the "
-                "command, as in `quorate get --servers 127.0.0.1:7001 KEY`",
-                ctx,
-            ) from error
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in COMMANDS:
-            raise click.UsageError(
-                f"No such command {args[0]!r}: the commands are {', '.join(COMMANDS)}", ctx
-            )
-        return super().resolve_command(ctx, args)
-
-    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        return list(COMMANDS)
-
-    def get_command(
-        self,
-        ctx: click.Context,  # noqa: ARG002 - click's signature
-        cmd_name: str,
-    ) -> click.Command | None:
-        if cmd_name not in COMMANDS:
-            return None
-        name = f"{cmd_name}_" if keyword.iskeyword(cmd_name) else cmd_name
-        command = getattr(importlib.import_module(COMMANDS[cmd_name].module), name)
-        assert isinstance(command, click.Command)
-        if isinstance(command, click.Group):
-            for each in command.commands.values():  # click would cut long summaries off
-                each.short_help = (each.help or "").partition("\n")[0]
-        return command
-
-    def format_commands(
-        self,
-        ctx: click.Context,  # noqa: ARG002 - click's signature
-        formatter: click.HelpFormatter,
-    ) -> None:
-        width = max(map(len, COMMANDS))
-        for heading, group in GROUPS.items():
-            with formatter.section(heading):
-                formatter.write_dl([(n.ljust(width), each.summary) for n, each in group.items()])
-
-
-@click.group(
-    cls=_LazyGroup,
-    invoke_without_command=True,
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
-@click.version_option(package_name="quorate", message=f"%(prog)s %(version)s ({BUILD})")
-@click.pass_context
-def cli(ctx: click.Context) -> None:
-    """A replicated key/value store on Raft: strongly consistent, exactly once, durable.
-
-    To try it, run `quorate up`, and `quorate shell` in a second terminal. `quorate COMMAND --help`
-    describes a command.
-    """
-    show_help_without_command(ctx)
+_SPELLINGS = {"→": "->", "…": "..."}
+_ERROR_HANDLER = "quorate"
 
 
 def main(context_object: object = None) -> NoReturn:
@@ -156,3 +97,114 @@ def _origin(error: click.UsageError) -> str:
 
 def _hint(error: click.UsageError) -> str:
     return "" if error.ctx is None else f" (see `{error.ctx.command_path} --help`)"
+
+
+# ---------------------------------------------------------------------- the table of commands
+
+
+class _LazyGroup(click.Group):
+    """Imports a command's module only when that command is used, so that `quorate get` is quick."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            raise click.UsageError(
+                f"No such option {error.option_name} before the command: put options after the "
+                "command, as in `quorate get --servers 127.0.0.1:7001 KEY`",
+                ctx,
+            ) from error
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in COMMANDS:
+            raise click.UsageError(
+                f"No such command {args[0]!r}: the commands are {', '.join(COMMANDS)}", ctx
+            )
+        return super().resolve_command(ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
+        return list(COMMANDS)
+
+    def get_command(
+        self,
+        ctx: click.Context,  # noqa: ARG002 - click's signature
+        cmd_name: str,
+    ) -> click.Command | None:
+        if cmd_name not in COMMANDS:
+            return None
+        name = f"{cmd_name}_" if keyword.iskeyword(cmd_name) else cmd_name
+        command = getattr(importlib.import_module(COMMANDS[cmd_name].module), name)
+        assert isinstance(command, click.Command)
+        if isinstance(command, click.Group):
+            for each in command.commands.values():  # click would cut long summaries off
+                each.short_help = (each.help or "").partition("\n")[0]
+        return command
+
+    def format_commands(
+        self,
+        ctx: click.Context,  # noqa: ARG002 - click's signature
+        formatter: click.HelpFormatter,
+    ) -> None:
+        width = max(map(len, COMMANDS))
+        for heading, group in GROUPS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(n.ljust(width), each.summary) for n, each in group.items()])
+
+
+@click.group(
+    cls=_LazyGroup,
+    invoke_without_command=True,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
+@click.version_option(package_name="quorate", message=f"%(prog)s %(version)s ({BUILD})")
+@click.pass_context
+def cli(ctx: click.Context) -> None:
+    """A replicated key/value store on Raft: strongly consistent, exactly once, durable.
+
+    To try it, run `quorate up`, and `quorate shell` in a second terminal. `quorate COMMAND --help`
+    describes a command.
+    """
+    show_help_without_command(ctx)
+
+
+# ---------------------------------------------------------------------- standard streams
+
+
+def prepare_streams() -> None:
+    """Opens standard streams that are closed, and respells characters that the encoding lacks."""
+    _open_closed_streams()
+    codecs.register_error(_ERROR_HANDLER, _respell)
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(errors=_ERROR_HANDLER)
+
+
+def _open_closed_streams() -> None:
+    """Connects closed standard streams to /dev/null.
+
+    Otherwise the next files that are opened, such as the write-ahead log, would get descriptors 0
+    to 2, and whatever is printed would be written into them. With `closefd=False` the descriptors
+    stay open when `sys.stdout` is replaced: libuv aborts the process if an event loop gets one of
+    them and closes it.
+
+    `sys.stdin` stays None: a value of `-` must not be read as empty by mistake.
+    """
+    while (number := os.open(os.devnull, os.O_RDWR)) <= 2:
+        pass
+    os.close(number)
+    if sys.stdout is None:
+        sys.stdout = os.fdopen(1, "w", closefd=False)
+    if sys.stderr is None:
+        sys.stderr = os.fdopen(2, "w", closefd=False)
+
+
+def _respell(error: UnicodeError) -> tuple[str | bytes, int]:
+    """Replaces the first character that the encoding lacks; an error handler for `codecs`."""
+    assert isinstance(error, UnicodeEncodeError), "streams are written to"
+    character = error.object[error.start]
+    if "\udc80" <= character <= "\udcff":  # an undecodable byte of an argument or a file name
+        return bytes([ord(character) & 0xFF]), error.start + 1
+    escaped = character.encode("ascii", "backslashreplace").decode()
+    return _SPELLINGS.get(character, escaped), error.start + 1

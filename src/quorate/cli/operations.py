@@ -14,9 +14,7 @@ from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Seconds, WholeNumber, retry_timeout_option
 from quorate.client.connection.access import Access
 from quorate.client.core.clerk.arguments import MAX_TTL_S
-from quorate.client.core.errors import (
-    CommandError,
-)
+from quorate.client.core.errors import CommandError
 
 
 def _to_bytes(_ctx: click.Context, _parameter: click.Parameter, text: str) -> bytes:

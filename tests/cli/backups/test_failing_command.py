@@ -13,7 +13,7 @@ from tests.support.running import error_of
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import describe_failure
-from quorate.cli.backups.recover_skip import recover_without
+from quorate.cli.backups.recover import recover_without
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import SetMaxMemory, Shrink, encode_request
 from quorate.raft.configuration import Member, NodeId

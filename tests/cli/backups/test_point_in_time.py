@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
+from quorate.cli.backups.point_in_time import describe_date, parse_point_in_time
 from quorate.restore.points_in_time import PointInTime
 from quorate.server.process.output import json_line, text_line
 

@@ -14,7 +14,7 @@ from tests.support.cluster import QUICK_ELECTION, Cluster, Connection
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
 
-from quorate.cli.backups.sources import PointInTimeType
+from quorate.cli.backups.point_in_time import PointInTimeType
 from quorate.protocol.replies import ErrorReply
 from quorate.restore.points_in_time import PointInTime
 from quorate.runtime.net.local_ports import free_ports

@@ -6,7 +6,7 @@ import pytest
 from tests.cli.fake_servers import status
 
 from quorate.cli.cluster.status import AskedNode, advice_on_level, describe_builds, print_tables
-from quorate.cli.common.formatting import format_bytes, format_share
+from quorate.cli.common.terminal import format_bytes, format_share
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.status import SnapshotProgress
 

@@ -9,8 +9,8 @@ import pytest
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.node_options import ConfigError
-from quorate.cli.serve.command import serve
 from quorate.cli.serve.options import ServeOptions, fitted_server_config, server_config
+from quorate.cli.serve.serve import serve
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings

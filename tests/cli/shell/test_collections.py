@@ -5,8 +5,8 @@ from tests.cli.in_process import quorate
 from tests.support.running import error_of
 
 from quorate import Clerk
-from quorate.cli.shell.connection import ShellConnection
-from quorate.cli.shell.help import Help
+from quorate.cli.shell.prompt import Help
+from quorate.cli.shell.session import ShellConnection
 from quorate.client.connection.access import ANONYMOUS
 
 pytestmark = pytest.mark.processes

@@ -10,9 +10,8 @@ from tests.cli.in_process import quorate
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of
 
-from quorate.cli.shell.connection import ShellConnection
-from quorate.cli.shell.help import Help
-from quorate.cli.shell.keys import MAX_KEYS, complete_key
+from quorate.cli.shell.prompt import MAX_KEYS, Help, complete_key
+from quorate.cli.shell.session import ShellConnection
 from quorate.client.connection.access import ANONYMOUS
 
 pytestmark = pytest.mark.processes

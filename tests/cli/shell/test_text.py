@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.cli.shell.connection import reply_parser
+from quorate.cli.shell.session import reply_parser
 from quorate.cli.shell.text import format_reply, format_text, split_line
 from quorate.protocol.replies import ErrorReply, SimpleString
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.eventually import HANG_S
 
-from quorate.cli.transfer.import_source import Server, parse_source
+from quorate.cli.import_ import Server, parse_source
 from quorate.client.connection.access import ANONYMOUS
 from quorate.tools.importing.connection import ImportConnection
 from quorate.tools.importing.following.spool import SEGMENT_BYTES, ChangeSpool

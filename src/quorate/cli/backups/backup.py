@@ -21,9 +21,9 @@ from quorate.cli.backups.buckets import (
 )
 from quorate.cli.backups.download import SavedBackup, download_backup
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.formatting import format_bytes
-from quorate.cli.common.interruption import interrupted_by_signals
+from quorate.cli.common.output_file import interrupted_by_signals
 from quorate.cli.common.parameters import Seconds
+from quorate.cli.common.terminal import format_bytes
 from quorate.client.connection.access import Access
 from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
 from quorate.runtime.files.local_file import LocalFile

@@ -4,7 +4,7 @@ from typing import NamedTuple, Self
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.archive.object_store import NoSuchObjectError, ObjectStore
-from quorate.cli.common.progress_line import print_warning
+from quorate.cli.common.terminal import print_warning
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.stores.objects import is_name
 from quorate.runtime.stores.retries import Patience
@@ -12,7 +12,7 @@ from quorate.runtime.stores.retries import Patience
 STORE_TIMEOUT_S = 300.0
 """How long one request is repeated while the bucket is busy or absent."""
 FIRST_CONTACT_S = 15.0
-"""The same before the server's first answer: its address may be wrong."""
+"""The shorter limit before the server's first answer: its address may be wrong."""
 
 
 def open_patient_store(location: str) -> ObjectStore:

@@ -1,4 +1,7 @@
-"""Fetches a backup from the first of several nodes that can give one, and checks it."""
+"""Fetches a backup from the first of several nodes that can give one, and checks it.
+
+Followers are tried first. The kind of a failure decides whether its node is tried again.
+"""
 
 import asyncio
 import contextlib
@@ -6,7 +9,7 @@ import enum
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -24,9 +27,8 @@ from quorate.admin.backup_client import (
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import Answer, ask_each, check_one_cluster, common_cluster, statuses_in
 from quorate.archive.names import format_date
-from quorate.cli.common.formatting import format_bytes, format_share
 from quorate.cli.common.output_file import OutputFile
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.terminal import ProgressLine, format_bytes, format_share
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (
     NO_NODE,
@@ -55,21 +57,16 @@ _PAUSE_S = 0.5
 
 
 class SavedBackup(NamedTuple):
-    """A backup that is checked and durable.
-
-    Attributes:
-        path: the backup file.
-        cluster_id: the id of the cluster that was saved.
-        last_index: the index of the last entry that it covers.
-        size: the file's size in bytes.
-        server: the client address of the node that has sent it.
-    """
+    """A backup that is checked and durable."""
 
     path: Path
     cluster_id: str
     last_index: int
+    """The index of the last entry that it covers."""
     size: int
+    """In bytes."""
     server: str
+    """The client address of the node that has sent it."""
 
 
 class _FailureKind(enum.Enum):
@@ -104,11 +101,8 @@ def download_backup(
     It shows its progress if standard error is a terminal, and leaves no file if it fails.
 
     Args:
-        servers: client addresses of nodes. Followers are tried first.
-        access: TLS and the login.
         path: the file, or an existing folder for it.
         timeout_s: how long to wait without progress. The whole download may take longer.
-        may_replace: whether a file at `path` is replaced.
 
     Raises:
         CommandFailure: no node has given a backup, or it cannot be written.
@@ -120,7 +114,7 @@ def download_backup(
         line.show("asking the nodes")
         in_order = asyncio.run(_followers_first(servers, access, timeout_s))
         check_one_cluster(servers, access)  # also for a user that may not read the status
-        return _first_success(in_order, _Attempts(access, file, line, timeout_s).make, timeout_s)
+        return _Download(access, file, line, timeout_s).run(in_order)
 
 
 async def _followers_first(servers: Sequence[str], access: Access, timeout_s: float) -> list[str]:
@@ -150,35 +144,6 @@ def _rank(answer: Answer) -> int:
     return 1 if answer.role == "leader" else 0
 
 
-def _first_success(
-    servers: list[str], attempt: Callable[[str], SavedBackup], timeout_s: float
-) -> SavedBackup:
-    """Tries the nodes in turn, and repeats that while one of them may still succeed."""
-    failures: dict[str, _AttemptError] = {}
-    broken: Counter[str] = Counter()
-    waiting_since = monotonic_us()
-    while True:
-        for server in servers:
-            try:
-                return attempt(server)
-            except _AttemptError as error:
-                failures[server] = error
-            if failures[server].kind is _FailureKind.BROKEN:
-                broken[server] += 1
-                waiting_since = monotonic_us()
-        servers = [
-            server
-            for server in servers
-            if failures[server].kind is not _FailureKind.REFUSED
-            and broken[server] < MAX_BROKEN_DOWNLOADS
-        ]
-        if all(failures[server].kind is _FailureKind.SILENT for server in servers):
-            raise _no_backup(failures, "")
-        if monotonic_us() - waiting_since >= timeout_s * 1e6:
-            raise _no_backup(failures, f" within {timeout_s:g} s (--timeout)")
-        time.sleep(_PAUSE_S)
-
-
 def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
     reasons = "; ".join(map(str, failures.values()))
     is_refused = any(error.kind is _FailureKind.REFUSED for error in failures.values())
@@ -188,7 +153,7 @@ def _no_backup(failures: dict[str, _AttemptError], when: str) -> CommandFailure:
     return CommandFailure(f"no node has given a backup{when}: {reasons}", status)
 
 
-class _Attempts:
+class _Download:
     """Downloads into one file. Each attempt starts with an empty file."""
 
     def __init__(
@@ -200,13 +165,39 @@ class _Attempts:
         self._timeout_s = timeout_s
         self._has_begun = False
 
-    def make(self, server: str) -> SavedBackup:
+    def run(self, servers: list[str]) -> SavedBackup:
+        """Tries the nodes in turn, and repeats that while one of them may still succeed."""
+        failures: dict[str, _AttemptError] = {}
+        broken: Counter[str] = Counter()
+        waiting_since = monotonic_us()
+        while True:
+            for server in servers:
+                try:
+                    return self._attempt(server)
+                except _AttemptError as error:
+                    failures[server] = error
+                if failures[server].kind is _FailureKind.BROKEN:
+                    broken[server] += 1
+                    waiting_since = monotonic_us()
+            servers = [
+                server
+                for server in servers
+                if failures[server].kind is not _FailureKind.REFUSED
+                and broken[server] < MAX_BROKEN_DOWNLOADS
+            ]
+            if all(failures[server].kind is _FailureKind.SILENT for server in servers):
+                raise _no_backup(failures, "")
+            if monotonic_us() - waiting_since >= self._timeout_s * 1e6:
+                raise _no_backup(failures, f" within {self._timeout_s:g} s (--timeout)")
+            time.sleep(_PAUSE_S)
+
+    def _attempt(self, server: str) -> SavedBackup:
         """Saves the backup of one node, or raises `_AttemptError`."""
         self._file.clear()
         self._has_begun = False
         try:
             with self._classified_errors(server):
-                size = asyncio.run(self._download(server))
+                size = asyncio.run(self._receive(server))
                 self._line.show(f"checking {format_bytes(size)}")
                 with self._file.reading() as content:
                     cluster_id, covered = check_backup(content, "its backup")
@@ -218,14 +209,16 @@ class _Attempts:
         path = self._file.publish(name)
         return SavedBackup(path, cluster_id, covered.index, size, server)
 
-    async def _download(self, server: str) -> int:
+    async def _receive(self, server: str) -> int:
         """Writes the node's backup to the file; returns its size."""
         answer_timeout_s = min(self._timeout_s, ANSWER_TIMEOUT_S)
         connection = ServerConnection(server, self._access, timeout_s=answer_timeout_s)
         with contextlib.closing(connection):
             await connection.open()
             backup = await prepare_backup(
-                connection, timeout_s=self._timeout_s, on_progress=partial(self._note, server)
+                connection,
+                timeout_s=self._timeout_s,
+                on_progress=partial(self._show_progress, server),
             )
             received = 0
             async for piece in backup_pieces(connection, backup.size, window=WINDOW):
@@ -234,7 +227,7 @@ class _Attempts:
                 self._line.update(f"{server} sends {format_share(received, backup.size)}")
         return backup.size
 
-    def _note(self, server: str, progress: BackupProgress) -> None:
+    def _show_progress(self, server: str, progress: BackupProgress) -> None:
         self._has_begun = True
         work = "takes a" if progress.stage == TAKING else "checks its"
         self._line.update(f"{server} {work} snapshot: {format_bytes(progress.done)}")

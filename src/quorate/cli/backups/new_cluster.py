@@ -12,7 +12,7 @@ from quorate.cli.common.node_options import (
     check_own_address,
     read_address,
 )
-from quorate.cli.common.progress_line import print_warning
+from quorate.cli.common.terminal import print_warning
 from quorate.codec.errors import DecodeError
 from quorate.kv.data.tokens import MAX_LEAST_TOKEN
 from quorate.protocol.addresses import is_loopback
@@ -60,20 +60,18 @@ def read_new_cluster(
     try:
         client = None if client is None else read_address(client, "--client")
         peer = None if peer is None else read_address(peer, "--peer")
-        _check(cluster_id, client, peer)
+        if cluster_id is not None:
+            check_cluster_id(cluster_id, "--cluster-id")
+        for name, address in (("--client", client), ("--peer", peer)):
+            if address is not None:
+                check_own_address(address, name)
     except ConfigError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from error
-    return client, peer
-
-
-def _check(cluster_id: str | None, client: str | None, peer: str | None) -> None:
-    if cluster_id is not None:
-        check_cluster_id(cluster_id, "--cluster-id")
-    for name, address in (("--client", client), ("--peer", peer)):
-        if address is not None:
-            check_own_address(address, name)
     if client is not None and client == peer:
-        raise ConfigError(f"--client and --peer are both {client}: give them different ports")
+        raise CommandFailure(
+            f"--client and --peer are both {client}: give them different ports", ExitStatus.USAGE
+        )
+    return client, peer
 
 
 def next_steps(disk: Disk, cluster_id: str, member: Member, data_dir: Path) -> list[str]:

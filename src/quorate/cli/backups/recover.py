@@ -1,33 +1,44 @@
-"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot continue."""
+"""`quorate recover`: a new cluster from one survivor's data, when the old one cannot continue.
 
+Nothing is changed without `--force-new-cluster`, and an interrupted run can be repeated. `--skip`
+leaves commands of the log out, but only if exactly those fail in a replay; the old files are kept.
+"""
+
+import re
 import secrets
+import shutil
 import sys
+from collections.abc import Collection
+from contextlib import closing
+from itertools import count
 from pathlib import Path
+from typing import Any
 
 import click
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.failed_command import GUIDE
+from quorate.admin.failed_command import GUIDE, describe_failure, recover_command
 from quorate.archive.object_store import ArchiveError
-from quorate.cli.backups.failure_search import timeout_option
+from quorate.cli.backups.failing_commands import find_failures, timeout_option
 from quorate.cli.backups.new_cluster import (
     check_tokens,
     least_token_option,
     next_steps,
     read_new_cluster,
 )
-from quorate.cli.backups.recover_skip import PlaceType, check_skips, recover_without
-from quorate.cli.common.formatting import print_plain_table
+from quorate.cli.backups.sources import check_has_keys
 from quorate.cli.common.parameters import Directory, NodeNumber
-from quorate.cli.common.progress_line import print_warning
-from quorate.raft.configuration import Configuration, Member, NodeId
-from quorate.replica.state_machine import NewHistory, Place
+from quorate.cli.common.terminal import print_plain_table, print_warning
+from quorate.raft.configuration import Member, NodeId
+from quorate.replica.state_machine import ApplyError, NewHistory, Place
+from quorate.restore.new_cluster import copy_file, is_made, make_cluster_without
 from quorate.restore.node_data import NodeData
+from quorate.restore.points_in_time import LATEST
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
-from quorate.storage.errors import NoDataError, StorageError
+from quorate.storage.errors import DiskFullError, NoDataError, StorageError
 from quorate.storage.identity import load_identity
 from quorate.storage.quarantine import warning_of_quarantine
 
@@ -58,6 +69,27 @@ memory or time here.
 
 Nothing was changed."""
 
+_UNFINISHED_COPY = "old.partial"
+_INCOMPLETE = "The new cluster is not complete: start no node, and repeat this with more memory"
+
+
+class _PlaceType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
+    """The place of a command in the log."""
+
+    name = "index:position"
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> Place:
+        found = re.fullmatch(r"([1-9][0-9]{0,18}):([1-9][0-9]{0,9})", str(value))
+        if found is None:
+            text = f"{value!r} is not INDEX:POSITION, such as 1207:1: take it from the node's log"
+            self.fail(text, param, ctx)
+        return Place(int(found[1]), int(found[2]))
+
 
 @click.command()
 @click.option(
@@ -81,7 +113,7 @@ Nothing was changed."""
 @click.option(
     "--skip",
     "places",
-    type=PlaceType(),
+    type=_PlaceType(),
     multiple=True,
     help="Leave out this command of the log, which stops the nodes; may be repeated. It is refused "
     "if the command applies here without an error.",
@@ -136,7 +168,7 @@ def recover(
                 return
             _show(survivor)
             if places:
-                check_skips(NodeData(disk), places, timeout_s=timeout_s)
+                _check_skips(NodeData(disk), places, timeout_s=timeout_s)
             warning = _WARNING.format(cluster_id=survivor.identity.cluster_id)
             click.echo(f"\n{_SKIP_WARNING if places else warning}")
     except NoDataError as error:
@@ -159,7 +191,7 @@ def _show(survivor: Survivor) -> None:
     rows = [
         (
             str(member.id),
-            _role(survivor.configuration, member),
+            "voter" if survivor.configuration.is_voter(member.id) else "learner",
             member.peer_address,
             member.client_address,
         )
@@ -170,10 +202,6 @@ def _show(survivor: Survivor) -> None:
         click.echo(
             f"warning: node {identity.node} is not a voter, so its data may be old: prefer a voter"
         )
-
-
-def _role(configuration: Configuration, member: Member) -> str:
-    return "voter" if configuration.is_voter(member.id) else "learner"
 
 
 def _recover(
@@ -203,3 +231,92 @@ def _recover(
         f"node {member.id} is the only member of the new cluster {cluster_id}, with all its "
         f"data up to index {foundation.index - 1}{but}"
     )
+
+
+# ---------------------------------------------------------------------- --skip
+
+
+def recover_without(
+    disk: DirectoryDisk,
+    places: Collection[Place],
+    *,
+    cluster_id: str,
+    member: Member,
+    history: NewHistory,
+    timeout_s: float,
+) -> None:
+    """Makes the new cluster, unless an earlier run has made it."""
+    data = NodeData(disk)
+    if is_made(data, cluster_id):
+        return
+    _check_skips(data, places, timeout_s=timeout_s)
+    del data  # the log is read again
+    click.echo(f"the old files are kept in {_keep_files(disk)}")
+    try:
+        make_cluster_without(
+            disk, places, cluster_id=cluster_id, member=member, data=history.encode()
+        )
+    except ApplyError as error:
+        cause = describe_failure(error.place, error.command, error.cause)
+        raise CommandFailure(f"{cause}. {_INCOMPLETE}") from error
+    except MemoryError as error:
+        raise CommandFailure(f"there is not enough memory. {_INCOMPLETE}") from error
+
+
+def _check_skips(data: NodeData, places: Collection[Place], *, timeout_s: float) -> None:
+    """Raises `CommandFailure` unless exactly these commands of the log fail."""
+    check_has_keys(data)
+    for place in places:
+        if place.entry > data.last_index:
+            raise CommandFailure(
+                f"the log in {data.location} ends with index {data.last_index}, before command "
+                f"{place}, so it may lack acknowledged writes: choose the node as {GUIDE} says"
+            )
+        if data.command_at(place) is None:
+            raise CommandFailure(
+                f"there is no command {place} to apply in {data.location}, which has a snapshot up "
+                f"to index {data.snapshot_index} and a log up to {data.last_index}: `quorate "
+                "verify` on the directory names the commands that fail"
+            )
+    failing, _ = find_failures(data, LATEST, lambda _: None, timeout_s=timeout_s, expected=places)
+    advice = (
+        f"run `{recover_command(data.location, data.identity.node, failing)}`"
+        if failing
+        else f"no command fails, so start the node on this machine, or see {GUIDE}"
+    )
+    if sound := sorted(set(places).difference(failing)):
+        raise CommandFailure(
+            f"command {sound[0]} applies here without an error, and is not skipped: {advice}"
+        )
+    if failing[0] < min(places):
+        raise CommandFailure(
+            f"command {failing[0]} fails here too, before those that --skip names. If the nodes "
+            "have got past it, it may have been acknowledged: repeat this with more memory or a "
+            f"longer --timeout. Otherwise {advice}"
+        )
+    if set(failing).difference(places):
+        raise CommandFailure(f"more commands fail than --skip names: {advice}")
+
+
+def _keep_files(disk: DirectoryDisk) -> Path:
+    """Copies the files durably into a subfolder, because the parent may be on another disk."""
+    directory = Path(disk.location(""))
+    unfinished = directory / _UNFINISHED_COPY
+    shutil.rmtree(unfinished, ignore_errors=True)
+    try:
+        with DirectoryDisk(unfinished, create=True) as copy:
+            for name in disk.names():
+                if (directory / name).is_file():
+                    with closing(disk.open(name)) as file:
+                        copy_file(file, copy, name)
+            copy.sync_directory()
+    except DiskFullError as error:
+        shutil.rmtree(unfinished, ignore_errors=True)
+        raise CommandFailure(
+            f"there is no room in {directory} for a copy of its files, and nothing was changed: "
+            "free some space, or move the directory to a larger disk"
+        ) from error
+    kept = next(name for number in count(1) if (name := f"old-{number}") not in disk.names())
+    disk.rename(_UNFINISHED_COPY, kept)
+    disk.sync_directory()
+    return directory / kept

@@ -15,19 +15,19 @@ from quorate.cli.backups.new_cluster import (
     next_steps,
     read_new_cluster,
 )
-from quorate.cli.backups.program_sources import open_program_state
+from quorate.cli.backups.point_in_time import PointInTimeType
 from quorate.cli.backups.sources import (
-    PointInTimeType,
     Source,
     archive_location_of,
     cluster_id_of,
     describe_state,
     machine_of_source,
+    open_program_state,
     open_source,
     origin_of,
     replay_source,
 )
-from quorate.cli.common.interruption import interrupted_by_signals
+from quorate.cli.common.output_file import interrupted_by_signals
 from quorate.cli.common.parameters import Directory, NodeNumber
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.state_machine import NewHistory

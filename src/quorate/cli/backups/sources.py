@@ -1,11 +1,15 @@
-"""The sources of past states: a backup file, an archive, or a stopped node's data."""
+"""The sources of past states, for `verify`, `restore` and `export`.
+
+A source is a backup file, an archive, or the data directory of a stopped node. It is never changed.
+Key/value data is replayed up to a point in time. The data of an embedded node can be read only by
+the program that wrote it, so its files are only checked and copied.
+"""
 
 import contextlib
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -15,16 +19,18 @@ from quorate.archive.archive import find_archive
 from quorate.archive.contents import DamageError, NoArchiveError, NoSuchPointInTimeError
 from quorate.archive.object_store import ArchiveError
 from quorate.cli.backups.buckets import BucketObject, is_bucket, open_patient_store
-from quorate.cli.backups.source_files import STANDARD_INPUT, Unpacker, is_named_like_backup
-from quorate.cli.common.point_in_time import describe_date, parse_point_in_time
-from quorate.cli.common.progress_line import ProgressLine, print_warning
+from quorate.cli.backups.point_in_time import describe_date
+from quorate.cli.backups.unpacking import STANDARD_INPUT, Unpacker, is_named_like_backup
+from quorate.cli.common.terminal import ProgressLine, format_bytes, print_warning
 from quorate.codec.origin import Origin
 from quorate.node.findings.date import TOLERANCE_MS, describe_difference
 from quorate.protocol.levels import Since
+from quorate.raft.snapshot import LogStart
 from quorate.replica.state_machine import ApplyError
+from quorate.restore.new_cluster import check_sections
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST, PointInTime, replay_to_point_in_time
-from quorate.restore.replay import ArchiveReader, Replay
+from quorate.restore.replay import ArchiveReader, LogPoint, Replay
 from quorate.runtime.background import map_ahead
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import (
@@ -43,23 +49,7 @@ from quorate.storage.errors import DirectoryInUseError, StorageError
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.storage.identity import Identity
 from quorate.storage.quarantine import warning_of_quarantine
-
-
-class PointInTimeType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """An index or a time, in the forms of `cli.common.point_in_time`."""
-
-    name = "time|index"
-
-    def convert(
-        self,
-        value: Any,  # noqa: ANN401 - click's signature
-        param: click.Parameter | None,
-        ctx: click.Context | None,
-    ) -> PointInTime:
-        try:
-            return parse_point_in_time(str(value))
-        except ValueError as error:
-            self.fail(f"{value!r} is no moment: {error}", param, ctx)
+from quorate.storage.snapshots import snapshot_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,12 +162,7 @@ def _open_archive(folder: Path, unpacker: Unpacker) -> ArchiveReader:
     return ArchiveReader(archive, read_all=map_ahead)
 
 
-@contextlib.contextmanager
-def showing_progress(reader: ArchiveReader) -> Iterator[None]:
-    """Shows on a terminal what is being read."""
-    with contextlib.closing(ProgressLine()) as line:
-        reader.on_progress = line.update
-        yield
+# ---------------------------------------------------------------------- what all sources tell
 
 
 def cluster_id_of(source: Source) -> str:
@@ -209,6 +194,9 @@ def archive_location_of(source: Source) -> str:
     if isinstance(source, ArchiveReader):
         return source.archive.location
     return source.archive_location if isinstance(source, NodeData) else ""
+
+
+# ---------------------------------------------------------------------- key/value data
 
 
 def replay_source(source: Source, point: PointInTime | None) -> Replay:
@@ -290,3 +278,62 @@ def describe_state(replay: Replay) -> list[str]:
         f"data: {keys:,} {'key' if keys == 1 else 'keys'} at level {replay.state.level}",
         f"digest: {replay.machine.digest().hex()}",
     ]
+
+
+@contextlib.contextmanager
+def showing_progress(reader: ArchiveReader) -> Iterator[None]:
+    """Shows on a terminal what is being read."""
+    with contextlib.closing(ProgressLine()) as line:
+        reader.on_progress = line.update
+        yield
+
+
+# ---------------------------------------------------------------------- embedded nodes
+
+
+@dataclass(frozen=True, slots=True)
+class ProgramState:
+    """The checked files of a backup or of a stopped node."""
+
+    identity: Identity
+    files: dict[str, Readable]
+    """The snapshot and the segments of the log, by name."""
+    position: LogPoint
+    """The last entry."""
+    level: int
+    """The feature level at that entry."""
+
+    def describe(self) -> str:
+        size = format_bytes(sum(file.size for file in self.files.values()))
+        return (
+            f"data: the state of {self.identity.machine_name} at level {self.level}, in files "
+            f"of {size}. Their checksums are right; only its program can read it"
+        )
+
+
+@contextlib.contextmanager
+def open_program_state(source: Source, point: PointInTime | None) -> Iterator[ProgramState]:
+    """Checks a source for which `machine_of_source` is not empty, and opens its files."""
+    if point is not None:
+        raise CommandFailure(
+            f"this is the state of {machine_of_source(source)}, and only its program could execute "
+            "the log up to a point in time: leave out --at",
+            ExitStatus.USAGE,
+        )
+    if isinstance(source, BackupSource):
+        head = check_sections(source.snapshot, source.snapshot_location)
+        name = snapshot_name(LogStart(head.last_applied, head.last_applied_term))
+        position = _position(head.last_applied, head.level, head.time_ms + head.calendar.offset_ms)
+        yield ProgramState(source.identity, {name: source.snapshot}, position, head.level)
+        return
+    assert isinstance(source, NodeData), "an embedded node writes no archive"
+    for text in doubts_about_log(source, source.last_index):
+        print_warning(text)
+    level, date_ms = source.level_and_date()
+    with source.open_files() as files:
+        position = _position(source.last_index, level, date_ms)
+        yield ProgramState(source.identity, files, position, level)
+
+
+def _position(index: int, level: int, date_ms: int) -> LogPoint:
+    return LogPoint(index, date_ms if level >= Since.DATES else None)

@@ -8,28 +8,28 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.admin.failed_command import GUIDE, recover_command
 from quorate.archive.archive import Archive
-from quorate.cli.backups.failure_search import find_failures, timeout_option
-from quorate.cli.backups.program_sources import open_program_state
+from quorate.cli.backups.failing_commands import find_failures, timeout_option
+from quorate.cli.backups.point_in_time import PointInTimeType
 from quorate.cli.backups.sources import (
     BackupSource,
-    PointInTimeType,
     Source,
     cluster_id_of,
     describe_state,
     doubts_about_log,
     machine_of_source,
+    open_program_state,
     open_source,
     replay_source,
     show_point_in_time,
     showing_progress,
 )
-from quorate.cli.common.formatting import format_bytes
+from quorate.cli.common.terminal import format_bytes
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST, Findings, PointInTime, verify_archive
 from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.clock import wall_clock_ms
 
-_MADE_UP_FOR = "a file is damaged; other files hold the same data"
+_HARMLESS_DAMAGE = "a file is damaged; other files hold the same data"
 
 
 @click.command()
@@ -94,7 +94,7 @@ def _verify_program_state(source: Source, point: PointInTime | None) -> tuple[li
     with open_program_state(source, point) as state:
         lines = [f"{kind} of cluster {cluster_id_of(source)}: {state.position}", state.describe()]
     lines += [f"damage: {text}" for text in damage]
-    return lines, _MADE_UP_FOR if damage else ""
+    return lines, _HARMLESS_DAMAGE if damage else ""
 
 
 def _verify_directory(
@@ -116,7 +116,7 @@ def _verify_directory(
     failing, state = find_failures(data, point, describe, timeout_s=timeout_s)
     lines = [*(state or ()), *(f"damage: {text}" for text in data.damage)]
     if not failing:
-        return lines, _MADE_UP_FOR if data.damage else ""
+        return lines, _HARMLESS_DAMAGE if data.damage else ""
     return lines, (
         f"the replay has left out {_count(len(failing), 'failing command')}: follow {GUIDE}, and "
         f"run `{recover_command(data.location, data.identity.node, failing)}`"

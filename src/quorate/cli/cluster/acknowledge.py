@@ -6,8 +6,7 @@ import click
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import survey
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import servers_to_change
+from quorate.cli.common.cluster_options import cluster_options, servers_to_change
 from quorate.cli.common.parameters import answer_timeout_option
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import NoAnswerError, ask

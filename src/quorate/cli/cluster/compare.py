@@ -12,7 +12,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import survey
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Seconds
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.terminal import ProgressLine
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (
     AccessRefusedError,

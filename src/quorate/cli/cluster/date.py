@@ -8,8 +8,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.requests import AdminRequest, carry_out
 from quorate.archive.names import format_date
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import servers_to_change
+from quorate.cli.common.cluster_options import cluster_options, servers_to_change
 from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock

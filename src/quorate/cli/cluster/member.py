@@ -22,11 +22,9 @@ from quorate.admin.requests import (
     member_of,
     promotion,
 )
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import servers_to_change
-from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
+from quorate.cli.common.cluster_options import cluster_options, servers_to_change
 from quorate.cli.common.parameters import NodeNumber, Seconds, show_help_without_command
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.terminal import ProgressLine, Row, print_plain_table, print_rich_table
 from quorate.client.connection.access import Access
 from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.status import MemberStatus, NodeStatus

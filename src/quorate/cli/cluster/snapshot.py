@@ -10,11 +10,9 @@ from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import check_one_cluster
 from quorate.cli.cluster.status import format_progress
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import servers_to_change
-from quorate.cli.common.formatting import format_bytes
+from quorate.cli.common.cluster_options import cluster_options, servers_to_change
 from quorate.cli.common.parameters import Seconds
-from quorate.cli.common.progress_line import ProgressLine
+from quorate.cli.common.terminal import ProgressLine, format_bytes
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (
     AccessRefusedError,

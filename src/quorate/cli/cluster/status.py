@@ -18,16 +18,15 @@ from quorate.admin.survey import (
     common_cluster,
     statuses_in,
 )
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import uses_default_servers
-from quorate.cli.common.formatting import (
+from quorate.cli.common.cluster_options import cluster_options, uses_default_servers
+from quorate.cli.common.parameters import answer_timeout_option
+from quorate.cli.common.terminal import (
     Row,
     format_bytes,
     format_share,
     print_plain_table,
     print_rich_table,
 )
-from quorate.cli.common.parameters import answer_timeout_option
 from quorate.cli.up.advice import advice_on_dead_nodes
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import (

@@ -20,8 +20,8 @@ from quorate.admin.upgrade import (
     same_leader,
 )
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.formatting import Row, print_plain_table, print_rich_table
 from quorate.cli.common.parameters import NodeNumber, Seconds, answer_timeout_option
+from quorate.cli.common.terminal import Row, print_plain_table, print_rich_table
 from quorate.client.connection.access import Access
 from quorate.wire.announcement import LEVELS
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import check_one_cluster
-from quorate.cli.common.default_servers import no_default_node_runs
+from quorate.cli.common.cluster_options import no_default_node_runs
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.connection.access import Access
 from quorate.client.core.errors import (

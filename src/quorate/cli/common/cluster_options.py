@@ -1,7 +1,16 @@
-"""The options of all commands that talk to a cluster: its servers, TLS and the login."""
+"""The options of all commands that talk to a cluster: its servers, TLS and the login.
 
+Without `--servers`, a command uses the addresses of `quorate up`. A forgotten `--servers` must do
+no harm: the default ports may belong to a node of a production cluster, or to a tunnel to one. So a
+command that changes a cluster as a whole first passes its servers through `servers_to_change`.
+"""
+
+import asyncio
+import codecs
+import contextlib
 import functools
-from collections.abc import Callable
+import os
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -10,15 +19,33 @@ from click.core import ParameterSource
 
 from quorate.admin.access_advice import ACCESS_ADVICE
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.common.default_servers import warn_if_no_default_node_runs
+from quorate.admin.survey import (
+    ask_each,
+    best_informed,
+    check_admitted,
+    common_cluster,
+    statuses_in,
+)
 from quorate.cli.common.parameters import Directory
-from quorate.cli.common.password_variable import with_password_from
-from quorate.client.connection.access import ANONYMOUS, access_to, client_context, read_password
-from quorate.client.connection.environment import PASSWORD_VARIABLE, tls_files
+from quorate.client.connection.access import (
+    ANONYMOUS,
+    Access,
+    access_to,
+    client_context,
+    password_in_variable,
+    read_password,
+)
+from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ServerConnection
+from quorate.client.connection.environment import PASSWORD_VARIABLE, SERVERS_VARIABLE, tls_files
 from quorate.client.core.urls import Urls, parse_urls
-from quorate.protocol.addresses import DEFAULT_PORT, DEFAULT_SERVERS
+from quorate.protocol.addresses import DEFAULT_PORT, DEFAULT_SERVERS, is_loopback, parse_address
+from quorate.protocol.status import MemberStatus
+from quorate.runtime.net.local_ports import is_free
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
+
+_ANSWER_TIMEOUT_S = 2.0
+_NAME_THE_CLUSTER = f"give --servers, or set {SERVERS_VARIABLE}"
 
 
 def _parse_servers(ctx: click.Context, _parameter: click.Parameter, text: str) -> Urls:
@@ -64,11 +91,7 @@ CLUSTER_VARIABLES = (*_VARIABLES.values(), PASSWORD_VARIABLE)
 def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callable[..., Any]:
     """Adds the options to a command, which takes them as `servers` and `access`.
 
-    A command that changes the cluster as a whole passes them through `servers_to_change`.
-
-    Args:
-        command: the command's function.
-        unless: a parameter with which the command uses no cluster, and gets no servers.
+    If the parameter that `unless` names is given, the command uses no cluster and gets no servers.
     """
 
     @functools.wraps(command)
@@ -95,7 +118,7 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
         access = access_to(servers, user, password, context)
         if password is None:
             access = with_password_from(PASSWORD_VARIABLE, access, servers.servers)
-        warn_if_no_default_node_runs()
+        _warn_if_no_default_node_runs()
         return command(servers=servers.servers, access=access, **others)
 
     for name, settings in reversed(_OPTIONS.items()):
@@ -106,3 +129,90 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
         )
         option(with_access)
     return with_access
+
+
+# ---------------------------------------------------------------------- default servers
+
+
+def uses_default_servers() -> bool:
+    """Whether the running command has neither `--servers` nor its variable."""
+    return click.get_current_context().get_parameter_source("servers") is ParameterSource.DEFAULT
+
+
+def no_default_node_runs() -> bool:
+    """Whether the default servers apply, and no program has any of their ports."""
+    return uses_default_servers() and all(is_free(parse_address(s).port) for s in DEFAULT_SERVERS)
+
+
+def _warn_if_no_default_node_runs() -> None:
+    if no_default_node_runs():
+        click.echo(
+            f"quorate: warning: no node runs at {','.join(DEFAULT_SERVERS)}: start a cluster with "
+            f"`quorate up`. For another cluster, {_NAME_THE_CLUSTER}",
+            err=True,
+        )
+
+
+def is_local(member: MemberStatus) -> bool:
+    """Whether only the member's own machine can reach it."""
+    addresses = (member.client_address, member.peer_address)
+    return all(address and is_loopback(address) for address in addresses)
+
+
+def servers_to_change(servers: tuple[str, ...], access: Access) -> tuple[str, ...]:
+    """Returns the given servers, or in place of the default ones the members of their cluster.
+
+    Raises:
+        CommandFailure: the default servers apply, and are not known to be a local cluster.
+    """
+    if not uses_default_servers():
+        return servers
+    answers = asyncio.run(ask_each(servers, timeout_s=_ANSWER_TIMEOUT_S, access=access))
+    check_admitted(answers)
+    statuses = [status for status in statuses_in(answers) if status is not None and status.members]
+    if not statuses:
+        raise CommandFailure("no cluster answers at the default addresses, so nothing was changed")
+    common_cluster(statuses)
+    newest = best_informed(statuses)
+    if not all(map(is_local, newest.members)):
+        raise CommandFailure(
+            f"the default addresses lead to cluster {newest.cluster_id}, which other machines can "
+            f"reach: to change it, {_NAME_THE_CLUSTER}",
+            ExitStatus.USAGE,
+        )
+    return tuple(member.client_address for member in newest.members)
+
+
+# ---------------------------------------------------------------------- passwords
+
+
+def with_password_from(variable: str, access: Access, servers: Sequence[str]) -> Access:
+    """Returns `access` with the password in the variable; unchanged if that is empty or not set.
+
+    A variable is often filled from a file, whose line break is normally no part of the password.
+    But a server may have got its password from the same variable, line break or byte-order mark
+    included: Redis takes `requirepass` as it is. So if the variable has such characters, a server
+    is asked which spelling it accepts.
+    """
+    password = password_in_variable(variable)
+    if password is None:
+        return access
+    literal = os.environ[variable].encode(errors="surrogateescape")
+    spellings = dict.fromkeys((password, password.removeprefix(codecs.BOM_UTF8), literal))
+    logins = [Access(access.username, spelling, access.tls) for spelling in spellings]
+    if len(logins) == 1:
+        return logins[0]
+    return asyncio.run(_first_accepted(logins, servers))
+
+
+async def _first_accepted(logins: Sequence[Access], servers: Sequence[str]) -> Access:
+    """Returns the first login if none is accepted: the command then reports why."""
+    for server in servers:
+        with contextlib.suppress(NoAnswerError):
+            for login in logins:
+                connection = ServerConnection(server, login, timeout_s=_ANSWER_TIMEOUT_S)
+                with contextlib.closing(connection), contextlib.suppress(AccessRefusedError):
+                    await connection.open()
+                    return login
+            break
+    return logins[0]

@@ -1,4 +1,7 @@
-"""Reads the options that name a cluster, its members, and the addresses of a node."""
+"""Reads the options that name a cluster, its members, and the addresses of a node.
+
+All functions raise `ConfigError`. `where` is the option that a text comes from, for the message.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -69,11 +72,6 @@ def _first_repeated(values: Iterator[int] | Iterator[str]) -> int | str | None:
 
 
 def check_cluster_id(cluster_id: str, where: str) -> None:
-    """Refuses text that cannot be a cluster id.
-
-    Raises:
-        ConfigError: the message names the option, which is `where`.
-    """
     if not cluster_id.isprintable() or not 1 <= len(cluster_id) <= _MAX_CLUSTER_ID_LENGTH:
         raise ConfigError(
             f"bad cluster id {cluster_id!r}: {where} takes 1 to {_MAX_CLUSTER_ID_LENGTH} "
@@ -96,7 +94,6 @@ def check_new_cluster(cluster_id: str, members: tuple[Member, ...]) -> None:
 
 
 def read_addresses(texts: Sequence[str], where: str) -> list[str]:
-    """Parses lists of addresses."""
     try:
         return [read_address(address, where) for text in texts for address in split_addresses(text)]
     except ValueError as error:
@@ -106,9 +103,7 @@ def read_addresses(texts: Sequence[str], where: str) -> list[str]:
 def read_address(text: str, where: str) -> str:
     """Returns an address as plain `HOST:PORT`, without the quotes or the scheme that were typed.
 
-    Raises:
-        ConfigError: it is not an address, or no host can have such a name. The message begins with
-            `where`, the option that the address comes from.
+    Refuses a name that no host can have.
     """
     try:
         address = clean_address(text)
@@ -119,11 +114,7 @@ def read_address(text: str, where: str) -> str:
 
 
 def check_own_address(text: str, where: str) -> None:
-    """Refuses an address at which the other members could not reach this node.
-
-    Raises:
-        ConfigError: the message begins with `where`, the option that the address comes from.
-    """
+    """Refuses an address at which the other members could not reach this node."""
     try:
         check_advertised_address(text)
     except ValueError as error:

@@ -1,8 +1,13 @@
-"""A file of `quorate backup` or `export`: it gets its name only when it is whole and durable."""
+"""A file that a command writes: it gets its name only when it is whole and durable.
+
+A command that is stopped has to remove its unfinished files, so it writes them within
+`interrupted_by_signals`.
+"""
 
 import contextlib
 import errno
 import os
+import signal
 import tempfile
 from collections.abc import Iterator
 from itertools import count
@@ -17,13 +22,10 @@ _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS}
 
 
 class OutputFile:
-    """A temporary file in the destination's folder. Only its owner can read it.
+    """A temporary file, which only its owner can read, in the folder of its destination.
 
-    All methods raise `CommandFailure` if the destination cannot be written.
-
-    Args:
-        path: a file, or an existing folder.
-        may_replace: whether a file at `path` is replaced.
+    `path` is a file or an existing folder. All methods raise `CommandFailure` if it cannot be
+    written.
     """
 
     def __init__(self, path: Path, *, may_replace: bool) -> None:
@@ -40,7 +42,6 @@ class OutputFile:
         self._temporary = Path(name)
 
     def clear(self) -> None:
-        """Drops what was written."""
         with self._explained_errors():
             os.ftruncate(self._descriptor, 0)
         self._size = 0
@@ -61,8 +62,7 @@ class OutputFile:
     def publish(self, name_in_folder: str = "") -> Path:
         """Makes the file durable under its name, and returns its path.
 
-        Args:
-            name_in_folder: the name to use if the path is a folder; numbered if it is taken.
+        If the destination is a folder, the name is `name_in_folder`, numbered if that is taken.
         """
         with self._explained_errors():
             os.fsync(self._descriptor)
@@ -110,6 +110,19 @@ class OutputFile:
             yield
         except OSError as error:
             raise CommandFailure(f"cannot write {self._given}: {explained(error)}") from error
+
+
+@contextlib.contextmanager
+def interrupted_by_signals() -> Iterator[None]:
+    """Lets SIGTERM and SIGHUP act as Ctrl-C, unless they are ignored, as under `nohup`."""
+    numbers = [n for n in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(n) == signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
 
 
 def _check_file(path: Path, *, may_replace: bool) -> None:

@@ -3,11 +3,12 @@
 import contextlib
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Any, ClassVar
 
 import click
+from click.core import ParameterSource
 
 from quorate.admin.errors import ExitStatus
 from quorate.raft.configuration import MAX_NODE_ID
@@ -25,6 +26,20 @@ def variables_of(parameter: click.Parameter) -> list[str]:
     """Lists the environment variables that set a parameter; the first one that is set wins."""
     names = parameter.envvar or ()
     return [names] if isinstance(names, str) else list(names)
+
+
+def is_typed(name: str) -> bool:
+    """Whether the running command got a parameter on its command line, not from a variable."""
+    return click.get_current_context().get_parameter_source(name) is ParameterSource.COMMANDLINE
+
+
+def typed_option(*, other_than: Container[str]) -> str:
+    """Returns the flag of the first other parameter that was typed; empty if there is none."""
+    for option in click.get_current_context().command.params:
+        assert option.name is not None
+        if option.name not in other_than and is_typed(option.name):
+            return option.opts[0]
+    return ""
 
 
 class NodeNumber(click.IntRange):
@@ -77,11 +92,7 @@ class Seconds(click.FloatRange):
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
-    """A number of bytes, with or without a unit, or `never`.
-
-    Args:
-        unbounded: the value of `never`; None if that word is refused.
-    """
+    """A number of bytes, with or without a unit; or `never`, if `unbounded` gives its value."""
 
     name = "size"
     _UNITS: ClassVar = {"": 1, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}

@@ -8,12 +8,12 @@ import click
 from quorate.admin.errors import CommandFailure
 from quorate.cli.common.clerks import open_clerk
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.formatting import print_plain_table
 from quorate.cli.common.parameters import (
     WholeNumber,
     retry_timeout_option,
     show_help_without_command,
 )
+from quorate.cli.common.terminal import print_plain_table
 from quorate.cli.shell.text import as_word
 from quorate.client.connection.access import Access
 from quorate.client.core.feeds.commands import DEFAULT_MAX_LENGTH, encode_prefix

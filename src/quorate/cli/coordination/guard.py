@@ -1,6 +1,6 @@
 """The guard: a process between `quorate lock` and its command, which ends the command in time.
 
-    quorate lock ── orders ──▶ guard ──▶ command ──▶ its children
+    quorate lock ─ requests ─▶ guard ──▶ command ──▶ its children
                  ◀─ reports ──
 
 `quorate lock` cannot end the command itself when it is killed, stopped or stuck. So it keeps
@@ -8,7 +8,7 @@ sending the guard a *deadline*, just before the end of its lease. The guard know
 cluster. It sends SIGTERM to all its descendants when
 
 - the deadline is less than the grace period away,
-- the pipe of orders closes, because `quorate lock` has died, or
+- the pipe of requests closes, because `quorate lock` has died, or
 - the command has exited and left processes behind,
 
 and SIGKILL after the grace period or at the deadline, whichever comes first. It exits when it has
@@ -19,6 +19,7 @@ job. The guard leaves that group and blocks all signals, so Ctrl-Z and `kill -9 
 """
 
 import contextlib
+import ctypes
 import enum
 import os
 import select
@@ -26,26 +27,30 @@ import signal
 import struct
 import subprocess
 import sys
-
-from quorate.cli.coordination.linux import (
-    SignalQueue,
-    adopt_orphans,
-    die_with_parent,
-    initial_environment,
-    signal_descendants,
-    uptime_s,
-)
+import time
+from collections import defaultdict
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
 
 MESSAGE = struct.Struct("=Bd")
-"""An `Order` or a `Report`, and its number. A pipe never splits a write of this size."""
+"""A `GuardRequest` or a `Report`, and its number. A pipe never splits a write of this size."""
 KILL_INTERVAL_S = 0.02
 """SIGKILL is repeated, because a process may have forked after the descendants were listed."""
 _MAX_SLEEP_S = 0.5
 """A timeout does not count the time for which the machine is suspended."""
-_MAX_ORDERS_PER_READ = 4096
+_MAX_REQUESTS_PER_READ = 4096
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+_PR_SET_PDEATHSIG = 1
+_PR_SET_CHILD_SUBREAPER = 36
+_SI_KERNEL = 0x80
+_SIGSET_BYTES = 128
+_SIGNALFD_SIGINFO = struct.Struct("=I4xi116x")
 
 
-class Order(enum.IntEnum):
+class GuardRequest(enum.IntEnum):
     DEADLINE = enum.auto()
     """The time, by `uptime_s`, at which no descendant may run any more."""
     SIGNAL = enum.auto()
@@ -64,9 +69,9 @@ class Report(enum.IntEnum):
 
 
 class _Guard:
-    def __init__(self, command_pid: int, orders: int, *, grace_s: float, deadline: float) -> None:
+    def __init__(self, command_pid: int, requests: int, *, grace_s: float, deadline: float) -> None:
         self._command_pid = command_pid
-        self._orders: int | None = orders
+        self._requests: int | None = requests
         self._grace_s = grace_s
         self._deadline = deadline
         self._status: int | None = None
@@ -74,7 +79,7 @@ class _Guard:
 
     def run(self) -> tuple[Report, int]:
         """Returns how the command has ended, once no descendant is left."""
-        while self._reap() and self._status is None and self._orders is not None:
+        while self._reap() and self._status is None and self._requests is not None:
             if uptime_s() >= self._deadline - self._grace_s:
                 break
             self._wait(until=self._deadline - self._grace_s)
@@ -103,20 +108,20 @@ class _Guard:
         return True
 
     def _wait(self, *, until: float) -> None:
-        """Waits for a time, the exit of a child or orders, and carries the orders out."""
+        """Waits for a time, the exit of a child or requests, and carries the requests out."""
         sources = select.poll()
         sources.register(self._exits, select.POLLIN)
-        if self._orders is not None:
-            sources.register(self._orders, select.POLLIN)
+        if self._requests is not None:
+            sources.register(self._requests, select.POLLIN)
         ready = dict(sources.poll(1000 * min(max(until - uptime_s(), 0), _MAX_SLEEP_S)))
         self._exits.take()
-        if self._orders is None or self._orders not in ready:
+        if self._requests is None or self._requests not in ready:
             return
-        data = os.read(self._orders, _MAX_ORDERS_PER_READ * MESSAGE.size)
+        data = os.read(self._requests, _MAX_REQUESTS_PER_READ * MESSAGE.size)
         if not data:
-            self._orders = None
-        for order, number in MESSAGE.iter_unpack(data):
-            if order == Order.DEADLINE:
+            self._requests = None
+        for request, number in MESSAGE.iter_unpack(data):
+            if request == GuardRequest.DEADLINE:
                 if uptime_s() < self._deadline:  # the sender's clock misses a suspension
                     self._deadline = number
             elif self._status is None:  # else its pid may belong to another process by now
@@ -125,18 +130,18 @@ class _Guard:
 
 
 def _prepare_command() -> None:
-    die_with_parent()  # in case the guard and `quorate lock` are killed together
+    _die_with_parent()  # in case the guard and `quorate lock` are killed together
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def _main(orders: int, reports: int, grace_s: float, deadline: float, words: list[str]) -> None:
+def _main(requests: int, reports: int, grace_s: float, deadline: float, words: list[str]) -> None:
     def report(kind: Report, number: int = 0) -> None:
         with contextlib.suppress(BrokenPipeError):
             os.write(reports, MESSAGE.pack(kind, number))
 
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it is ignored, exit statuses are lost
-    os.set_inheritable(orders, False)
+    os.set_inheritable(requests, False)
     os.set_inheritable(reports, False)
     adopt_orphans()
     if uptime_s() >= deadline - grace_s:
@@ -155,7 +160,97 @@ def _main(orders: int, reports: int, grace_s: float, deadline: float, words: lis
     command.returncode = 0  # `_Guard` collects the process, so `Popen` must not
     os.setpgid(0, 0)
     report(Report.STARTED, command.pid)
-    report(*_Guard(command.pid, orders, grace_s=grace_s, deadline=deadline).run())
+    report(*_Guard(command.pid, requests, grace_s=grace_s, deadline=deadline).run())
+
+
+# ---------------------------------------------------------------------- what Linux provides
+
+
+def uptime_s() -> float:
+    """Reads a clock that all processes share, and that runs on while the machine is suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def adopt_orphans() -> None:
+    """Makes this process the parent of descendants that lose theirs, so none can leave its tree."""
+    _checked(_libc.prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)))
+
+
+def _die_with_parent() -> None:
+    _checked(_libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)))
+
+
+def initial_environment() -> dict[bytes, bytes]:
+    """Returns the variables that this process was given; under cron, Python adds `LC_CTYPE`."""
+    entries = Path("/proc/self/environ").read_bytes().split(b"\0")
+    return {name: value for name, _, value in (e.partition(b"=") for e in entries) if name}
+
+
+def signal_descendants(*numbers: int) -> None:
+    """Sends signals to all descendants, except those that run as another user."""
+    for pid in _descendants():
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            for number in numbers:
+                os.kill(pid, number)
+
+
+def _descendants() -> list[int]:
+    """Lists parents before their children, so a shell does not go on to its next line."""
+    children = defaultdict(list)
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended
+            # The program's name stands in parentheses, and may contain any character.
+            parent = (process / "stat").read_bytes().rpartition(b")")[2].split()[1]
+            children[int(parent)].append(int(process.name))
+    found = children.pop(os.getpid(), [])
+    for pid in found:  # the list grows
+        found += children.pop(pid, [])
+    return found
+
+
+class ReceivedSignal(NamedTuple):
+    number: int
+    is_from_kernel: bool
+    """True for a key of the terminal, such as Ctrl-C; false if a process has sent the signal."""
+
+
+class SignalQueue:
+    """Receives signals through a file descriptor; see signalfd(2).
+
+    Create it before any thread: it blocks the signals, and only later threads inherit that.
+    """
+
+    def __init__(self, numbers: Iterable[int]) -> None:
+        numbers = list(numbers)
+        mask = ctypes.create_string_buffer(_SIGSET_BYTES)
+        for number in numbers:
+            _checked(_libc.sigaddset(mask, number))
+        self._descriptor = _checked(_libc.signalfd(-1, mask, os.O_NONBLOCK | os.O_CLOEXEC))
+        self._blocked_before = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def take(self) -> list[ReceivedSignal]:
+        """Returns the signals that have arrived, without waiting."""
+        try:
+            data = os.read(self._descriptor, signal.NSIG * _SIGNALFD_SIGINFO.size)
+        except BlockingIOError:
+            return []
+        records = _SIGNALFD_SIGINFO.iter_unpack(data)
+        return [ReceivedSignal(number, code == _SI_KERNEL) for number, code in records]
+
+    def close(self) -> None:
+        """Drops the signals that were not taken, and lets later ones act as before."""
+        self.take()
+        os.close(self._descriptor)
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._blocked_before)
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""`quorate lock`: holds a lock for a command. `guard.py` ends the command if the lock is lost."""
+"""`quorate lock`: holds a lock while a command runs.
+
+This process renews the lease and passes signals on. The command runs below a *guard*, a second
+process that ends it before the lease ends; `guard.py` explains why.
+"""
 
 import asyncio
 import contextlib
@@ -6,7 +10,9 @@ import errno
 import os
 import shutil
 import signal
-from collections.abc import Awaitable, Callable, Sequence
+import subprocess
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -17,9 +23,19 @@ from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.clerks import warnings_on_stderr
 from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import Seconds, WholeNumber
-from quorate.cli.coordination.guard import Report
-from quorate.cli.coordination.guarded_command import GuardedCommand, GuardKilledError
-from quorate.cli.coordination.linux import ReceivedSignal, SignalQueue, uptime_s
+from quorate.cli.coordination import guard
+from quorate.cli.coordination.guard import (
+    KILL_INTERVAL_S,
+    MESSAGE,
+    GuardRequest,
+    ReceivedSignal,
+    Report,
+    SignalQueue,
+    adopt_orphans,
+    initial_environment,
+    signal_descendants,
+    uptime_s,
+)
 from quorate.cli.environment import TOKEN_VARIABLE
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.locks.asynchronous import AsyncHeldLock
@@ -136,6 +152,90 @@ def lock(
     return status if status >= 0 else 128 - status
 
 
+class _GuardKilledError(Exception):
+    """The guard has died. The command and its children were killed for that reason."""
+
+
+class _GuardedCommand:
+    """Starts a command, which is ended before a deadline that can be moved.
+
+    Args:
+        variables: additions to the command's environment.
+        grace_s: the time between SIGTERM and SIGKILL.
+        deadline: by `uptime_s`.
+    """
+
+    def __init__(
+        self,
+        words: Sequence[str],
+        variables: Mapping[bytes, bytes],
+        *,
+        grace_s: float,
+        deadline: float,
+    ) -> None:
+        adopt_orphans()  # in case the guard is killed
+        guard_requests, self._requests = os.pipe()
+        self._reports, guard_reports = os.pipe()
+        os.set_blocking(self._requests, False)
+        os.set_inheritable(guard_requests, True)
+        os.set_inheritable(guard_reports, True)
+        numbers = map(str, (guard_requests, guard_reports, grace_s, deadline))
+        try:
+            self._guard = subprocess.Popen(  # noqa: S603 - our own program
+                [sys.executable, "-P", "-m", guard.__name__, *numbers, *words],
+                env={**initial_environment(), **variables},
+                close_fds=False,  # the command gets what the shell has opened, as with `3<file`
+            )
+        finally:
+            os.close(guard_requests)
+            os.close(guard_reports)
+
+    def move_deadline(self, deadline: float) -> None:
+        self._request(GuardRequest.DEADLINE, deadline)
+
+    def send_signal(self, number: int) -> None:
+        self._request(GuardRequest.SIGNAL, number)
+
+    async def next_report(self) -> tuple[Report, int]:
+        """Waits for the guard's next report. After any but `STARTED`, no process is left.
+
+        Raises:
+            _GuardKilledError: the guard has died without a report.
+        """
+        loop, readable = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(self._reports, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(self._reports)
+        if data := os.read(self._reports, MESSAGE.size):
+            report, number = MESSAGE.unpack(data)
+            return Report(report), int(number)
+        self._guard.wait()
+        await _kill_orphans()
+        raise _GuardKilledError
+
+    def close(self) -> None:
+        """Has the guard end the command if that still runs, and waits for the guard."""
+        os.close(self._requests)
+        os.close(self._reports)
+        self._guard.wait()
+
+    def _request(self, request: GuardRequest, number: float) -> None:
+        # If the guard has exited, `next_report` says why. The pipe fills only while it is stopped.
+        with contextlib.suppress(BrokenPipeError, BlockingIOError):
+            os.write(self._requests, MESSAGE.pack(request, number))
+
+
+async def _kill_orphans() -> None:
+    with contextlib.suppress(ChildProcessError):  # no child is left
+        while True:
+            signal_descendants(signal.SIGKILL)
+            while os.waitpid(-1, os.WNOHANG)[0]:  # noqa: ASYNC222 - it does not wait
+                pass
+            await asyncio.sleep(KILL_INTERVAL_S)
+
+
 class _LockedRun:
     """Waits for the lock, runs the command, and releases the lock."""
 
@@ -168,7 +268,7 @@ class _LockedRun:
             asyncio.get_running_loop().remove_reader(self._signals)
         try:
             report, number = await self._supervise(held)
-        except GuardKilledError as error:
+        except _GuardKilledError as error:
             raise CommandFailure(
                 "the process that guards the command was killed, so the command was killed too",
                 ExitStatus.LOCK_FAILED,
@@ -188,7 +288,7 @@ class _LockedRun:
         # After an outage, the lock may be granted on a lease that is about to be renewed or lost.
         while 0 < held.remaining < 2 * self._grace_s:  # noqa: ASYNC110 - a renewal is no event
             await asyncio.sleep(_DEADLINE_INTERVAL_S)
-        command = GuardedCommand(
+        command = _GuardedCommand(
             self._words,
             {TOKEN_VARIABLE.encode(): b"%d" % held.token},
             grace_s=self._grace_s,
@@ -200,7 +300,7 @@ class _LockedRun:
             report, number = await command.next_report()
             if report is not Report.STARTED:
                 return report, number
-            for early in self._signals.take():  # the command may have been too young for Ctrl-C
+            for early in self._signals.take():  # a Ctrl-C before its start has missed the command
                 command.send_signal(early.number)
             loop.add_reader(self._signals, self._pass_signals, command, number)
             return await command.next_report()
@@ -209,7 +309,7 @@ class _LockedRun:
             moving.cancel()
             command.close()
 
-    def _pass_signals(self, command: GuardedCommand, pid: int) -> None:
+    def _pass_signals(self, command: _GuardedCommand, pid: int) -> None:
         for received in self._signals.take():
             if not _has_also_reached(pid, received):
                 command.send_signal(received.number)
@@ -238,7 +338,7 @@ def _end_of_lease(held: AsyncHeldLock) -> float:
     return uptime_s() + held.remaining
 
 
-async def _keep_moving_deadline(command: GuardedCommand, held: AsyncHeldLock) -> None:
+async def _keep_moving_deadline(command: _GuardedCommand, held: AsyncHeldLock) -> None:
     while True:
         await asyncio.sleep(_DEADLINE_INTERVAL_S)
         command.move_deadline(_end_of_lease(held))

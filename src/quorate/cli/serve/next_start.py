@@ -21,10 +21,7 @@ ReadOptions = Callable[[], tuple[ServerConfig, list[Path]]]
 class NextStartReader:
     """Implements `NextStart`: finds out whether the node would start again.
 
-    Args:
-        running: the configuration of this start.
-        files: the files that this configuration was read from.
-        read_options: reads the options again.
+    `running` is the configuration of this start, which was read from `files`.
     """
 
     def __init__(self, running: ServerConfig, files: list[Path], read_options: ReadOptions) -> None:

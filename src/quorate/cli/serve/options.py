@@ -1,13 +1,22 @@
 """Makes a server's configuration from the options of `quorate serve`.
 
-Options that contradict each other are refused here, before anything is written.
+Options that are wrong or contradict each other raise `ConfigError`, before anything is written.
+
+`--single`, or no option at all, means a cluster of one node for a trial. Any other option or
+variable needs `--single` beside it: defaults that completed a command line by themselves could make
+an empty cluster of a node that was meant to join others.
 """
 
+import contextlib
+import logging
 import os
 import re
-from collections.abc import Container, Sequence
+import secrets
+from collections.abc import Container, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
+import click
 import msgspec
 
 from quorate.cli.common.node_options import (
@@ -18,28 +27,36 @@ from quorate.cli.common.node_options import (
     read_address,
     read_addresses,
 )
+from quorate.cli.common.parameters import variables_of
 from quorate.client.connection.access import password_in_variable, read_password
 from quorate.kv.data.keyspace import DEFAULT_MAX_VALUE_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.memory_plan import LEAST_MEMORY_BYTES, MemoryPlan
 from quorate.node.settings import NodeSettings
-from quorate.protocol.addresses import (
-    is_loopback,
-    parse_address,
-)
+from quorate.protocol.addresses import DEFAULT_HOST, DEFAULT_SERVERS, is_loopback, parse_address
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.runtime.files.directories import directory_name_problem
+from quorate.runtime.files.directories import directory_name_problem, make_ignored_directory
+from quorate.runtime.net.local_ports import is_free
 from quorate.runtime.process import Memory, cgroup_limit, find_memory_without_cgroup, within_cgroup
 from quorate.runtime.stores.location import open_store
 from quorate.runtime.tls_settings import TlsMode, TlsSettings
 from quorate.server.config import ArchiveSettings, ServerConfig
 from quorate.server.ports.listening import MAX_PATH_BYTES, UnixSocketSettings
+from quorate.storage.errors import StorageError
+from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
+from quorate.storage.identity import decode_identity
 
 ADMIN_PASSWORD_VARIABLE = "QUORATE_ADMIN_PASSWORD"  # noqa: S105 - its name
 DEFAULT_ARCHIVE_HOLD_BYTES = 128 * 1024 * 1024
 _DEBUG_SLEEP_US = 60_000_000
+
+_SINGLE_DIRECTORY = "quorate-node"
+_SINGLE_PEER_ADDRESS = f"{DEFAULT_HOST}:8001"
+_SINGLE_HTTP_PORT = 9001
+
+log = logging.getLogger("quorate")
 
 
 class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,11 +106,6 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def server_config(options: ServeOptions) -> ServerConfig:
-    """Makes the configuration.
-
-    Raises:
-        ConfigError: an option is wrong, or options contradict each other.
-    """
     if problem := directory_name_problem(options.data_dir):
         raise ConfigError(f"--data-dir: {problem}")
     members = parse_members(options.members)
@@ -173,12 +185,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
 def fitted_server_config(options: ServeOptions, *, given: Container[str]) -> ServerConfig:
     """Makes the configuration, with limits that the node's memory allows.
 
-    Args:
-        options: all options, defaults included.
-        given: the names of the options that the operator has set; they are not lowered.
-
-    Raises:
-        ConfigError: see `server_config`.
+    `given` names the options that the operator has set; they are not lowered.
     """
     most = _most_memory(options)
     memory = within_cgroup(most, cgroup_limit()) if options.memory is None else most
@@ -404,3 +411,55 @@ def _archive_settings(options: ServeOptions) -> ArchiveSettings | None:
         keep_ms=None if days is None else days * 86_400_000,
         period_s=options.archive_period_s,
     )
+
+
+# ---------------------------------------------------------------------- --single
+
+
+def has_variables(command: click.Command) -> bool:
+    """Whether one of the command's variables is set, even to nothing."""
+    names = [name for option in command.params for name in variables_of(option)]
+    return any(name in os.environ for name in (*names, ADMIN_PASSWORD_VARIABLE))
+
+
+def with_single_defaults(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Completes the options; refuses options or a data directory of a larger cluster."""
+    if given["members"] or given["join"] or given["rejoin"]:
+        raise ConfigError(
+            "--single is a cluster of one node: remove it, or --member, --join and --rejoin"
+        )
+    node = given["id"] or 1
+    data_dir = _SINGLE_DIRECTORY if given["data_dir"] is None else given["data_dir"]
+    client = read_address(given["client"] or DEFAULT_SERVERS[0], "--client")
+    peer = read_address(given["peer"] or _SINGLE_PEER_ADDRESS, "--peer")
+    options = {**given, "id": node, "data_dir": data_dir, "members": [f"{node}={peer},{client}"]}
+    identity = Path(data_dir, IDENTITY_NAME)
+    if os.path.lexists(identity):
+        _check_began_alone(identity)
+    elif given["initialize"] is None:
+        options["initialize"] = f"local-{secrets.token_hex(4)}"
+    if not given["listen_http"] and is_free(_SINGLE_HTTP_PORT):
+        options["listen_http"] = [f"{DEFAULT_HOST}:{_SINGLE_HTTP_PORT}"]
+    return options
+
+
+def _check_began_alone(path: Path) -> None:
+    with contextlib.suppress(OSError, StorageError):  # the start reports these, with advice
+        identity = decode_identity(path.read_bytes(), str(path))
+        if len(identity.members) != 1:
+            raise ConfigError(
+                f"{path.parent} belongs to node {identity.node} of cluster {identity.cluster_id}, "
+                "which has other nodes: give its --id and addresses in place of --single"
+            )
+
+
+def prepare_single_node(config: ServerConfig) -> None:
+    """Logs what was chosen, and makes the default directory."""
+    log.info(
+        "this is a cluster of one node, with no failover (`quorate up` runs three): clients "
+        "connect to %s, and the data is in %s",
+        config.client_address,
+        Path(config.data_dir).absolute(),
+    )
+    if config.data_dir == _SINGLE_DIRECTORY:
+        make_ignored_directory(Path(_SINGLE_DIRECTORY))

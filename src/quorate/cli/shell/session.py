@@ -5,16 +5,23 @@ there: the commands up to `EXEC` are queued as before, and then discarded. Other
 executed one by one.
 """
 
+import contextlib
+import select
 from collections import deque
 from collections.abc import Iterator, Sequence
+from typing import Self, cast
 
 from quorate.admin.access_advice import with_advice
-from quorate.cli.shell.connection import ShellConnection, ShellReply
-from quorate.cli.shell.text import escape
+from quorate.cli.shell.text import ShellReply, escape, reply_parser
 from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.causes import advice_on
+from quorate.client.core.clerk.connections import LOGIN_DELAY_US
 from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.errors import AuthenticationError, TlsError, access_error_of
+from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply, SimpleString
+from quorate.runtime.net.connecting import connect_blocking
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, parse_identity_reply
 from quorate.wire.errors import ProtocolError
 
@@ -24,40 +31,114 @@ _ABOUT_THE_CONNECTION = frozenset({b"AUTH", b"HELLO", b"MULTI", b"SELECT", b"WAT
 _ABORTED = ErrorReply("EXECABORT", "Transaction discarded because of previous errors.")
 _LOGIN_IN_TRANSACTION = ErrorReply("ERR", "the shell sends no login inside a transaction")
 
+_CONNECT_TIMEOUT_S = 2.0
+
 
 class NoServerError(Exception):
     """No node can execute the command, and nothing was changed. The text has the reasons."""
 
 
 class UnansweredError(Exception):
-    """A command got no reply; the text says whether it may have been executed.
-
-    Attributes:
-        may_be_executed: whether the command may have changed something.
-    """
+    """A command got no reply; the text says whether it may have been executed."""
 
     def __init__(self, message: str, *, may_be_executed: bool) -> None:
         super().__init__(message)
         self.may_be_executed = may_be_executed
 
 
-class ShellSession:
-    """Executes commands on one of the nodes.
+class ShellConnection:
+    """A connection that executes one command at a time, in RESP3. A failed call closes it.
 
     Args:
-        servers: the addresses of the nodes, as `HOST:PORT`.
-        access: TLS and the first login.
+        timeout_s: how long the node may be silent in a call; by default without a limit.
 
-    Attributes:
-        access: TLS and the last login that has succeeded.
-        servers: the addresses that were given.
-        server: the address of the node in use; empty if none can be reached.
-        database: the database that was selected last.
-        is_in_transaction: whether commands are queued for `EXEC`.
+    Raises:
+        OSError: the node cannot be reached, or refuses this client.
+        ProtocolError: another program answers there.
     """
+
+    def __init__(self, server: str, access: Access, *, timeout_s: float | None = None) -> None:
+        connected = connect_blocking(parse_address(server), timeout_s=_CONNECT_TIMEOUT_S)
+        self._connection = BlockingConnection(connected, server, access.tls, reply_parser())
+        self._connection.timeout_s = _CONNECT_TIMEOUT_S
+        with self._closed_on_failure():
+            self._connection.shake_hands()
+        try:
+            if access.login:
+                self._connection.timeout_s += LOGIN_DELAY_US / 1_000_000
+                self.require(*access.login)
+            greeting = self.call(b"HELLO", b"3")
+        except ConnectionResetError as error:
+            raise ConnectionResetError(
+                "it ended the connection. If it is a node's address for the other nodes (--peer), "
+                "give the one for clients (--client)"
+            ) from error
+        if access_error_of(greeting) is TlsError:
+            self.close()
+            raise PermissionError(str(greeting))
+        self.needs_login = access_error_of(greeting) is AuthenticationError
+        """The node has refused the greeting, and waits for `AUTH`."""
+        self._connection.timeout_s = timeout_s
+
+    def call(self, *words: bytes) -> ShellReply:
+        """Sends a command and returns its reply.
+
+        Raises:
+            OSError: the connection is lost; the command may have been executed.
+            ProtocolError: the reply is malformed.
+        """
+        with self._closed_on_failure():
+            self._connection.send([words])
+        return self.receive()
+
+    def require(self, *words: bytes) -> None:
+        """Like `call`, but an error reply closes the connection and raises `PermissionError`."""
+        if isinstance(reply := self.call(*words), ErrorReply):
+            self.close()
+            raise PermissionError(str(reply))
+
+    def receive(self) -> ShellReply:
+        """Returns the next reply or message; raises the errors of `call`."""
+        with self._closed_on_failure():
+            try:
+                return cast("ShellReply", self._connection.replies(1)[0])
+            except ConnectionResetError as error:
+                if error.errno is not None:  # a reset, which the system has described
+                    raise
+                raise ConnectionResetError("it ended the connection") from error
+
+    @property
+    def is_open(self) -> bool:
+        """Whether an idle connection can still be used: the node has not ended it."""
+        return (
+            self._connection.fileno() >= 0 and not select.select([self._connection], [], [], 0)[0]
+        )
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @contextlib.contextmanager
+    def _closed_on_failure(self) -> Iterator[None]:
+        """Closes the connection on an error or Ctrl-C: the next call must not get this reply."""
+        try:
+            yield
+        except BaseException:
+            self.close()
+            raise
+
+
+class ShellSession:
+    """Executes commands on one of the nodes."""
 
     def __init__(self, servers: Sequence[str], access: Access = ANONYMOUS) -> None:
         self.access = access
+        """TLS and the last login that has succeeded."""
         self.servers = tuple(servers)
         self._round = deque(servers)
         self._pin = ClusterPin()
@@ -66,6 +147,7 @@ class ShellSession:
         self._has_watched = False
         self._must_discard = False
         self.server = ""
+        """The address of the node in use; empty if none can be reached."""
         self.database = 0
         self.is_in_transaction = False
 

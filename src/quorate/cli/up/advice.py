@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from quorate.cli.common.default_servers import is_local
+from quorate.cli.common.cluster_options import is_local
 from quorate.client.connection.environment import SERVERS_VARIABLE
 from quorate.node.findings.cluster import is_connection_refused
 from quorate.protocol.addresses import DEFAULT_SERVERS, parse_address

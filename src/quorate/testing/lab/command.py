@@ -10,7 +10,7 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import WholeNumber
-from quorate.cli.common.progress import progress
+from quorate.cli.common.terminal import progress
 from quorate.testing.lab.environment.edition import SECOND_US, Edition
 from quorate.testing.lab.environment.world import Scenario
 from quorate.testing.lab.jobs import Job, Report, run_jobs

@@ -11,7 +11,7 @@ import click
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import WholeNumber
-from quorate.cli.common.progress import progress
+from quorate.cli.common.terminal import progress
 from quorate.compilation import IS_COMPILED
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.faults.schedule import KINDS

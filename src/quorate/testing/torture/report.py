@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from quorate.cli.common.formatting import format_bytes
+from quorate.cli.common.terminal import format_bytes
 from quorate.testing.torture.history import CallStatus
 from quorate.testing.torture.results import Bucket, TortureResult
 

@@ -41,12 +41,12 @@ def blank_segment(directory: Path, size: int = DEFAULT_SEGMENT_SIZE) -> Iterator
 def measure_syncs(file: DirectoryFile, *, write_bytes: int, seconds: float) -> SyncSpeed:
     """Writes and syncs for this time, and at least once."""
     data = os.urandom(write_bytes)  # some disks compress
-    places = file.size // write_bytes
+    slots = file.size // write_bytes
     latencies = Latencies()
     syncs = 0
     begun_us = now_us = monotonic_us()
     while now_us - begun_us < seconds * 1e6:
-        file.write_at(syncs % places * write_bytes, data)
+        file.write_at(syncs % slots * write_bytes, data)
         file.sync()
         before_us, now_us = now_us, monotonic_us()
         latencies.add(now_us - before_us)

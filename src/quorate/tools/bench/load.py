@@ -9,15 +9,19 @@ No request is repeated, and each one reaches the recorder once: as answered, or 
 
 import asyncio
 import contextlib
+import time
+from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
 from itertools import cycle, islice
+from pathlib import Path
 from typing import Protocol
 
 from quorate.client.connection.access import ANONYMOUS, Access
+from quorate.client.connection.ask import NoAnswerError
+from quorate.client.connection.asynchronous import AsyncConnection
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.bench.connection import LoadConnection
-from quorate.wire.resp_client import ReceivedReply
+from quorate.wire.resp_client import ReceivedReply, encode_command
 
 MAX_UNANSWERED_BYTES = 64 * 1024 * 1024
 MAX_UNANSWERED = 50_000
@@ -29,6 +33,8 @@ _MAX_REQUESTS_PER_TICK = 2_000
 """A load that is behind its schedule still has to read replies."""
 _CHECK_S = 0.1
 
+_SCHEDSTAT = Path("/proc/self/schedstat")
+
 
 class LoadRecorder(Protocol):
     """Receives the outcome of each request. Times are microseconds of `monotonic_us`."""
@@ -38,26 +44,87 @@ class LoadRecorder(Protocol):
     def failed(self, reason: str, count: int) -> None: ...
 
 
+class _LoadConnection:
+    """A connection to one node. It keeps the time of each request until its reply arrives."""
+
+    def __init__(self, server: str, access: Access, load: "Load") -> None:
+        self.server = server
+        self.waiting: deque[int] = deque()
+        """When each unanswered request was due, in microseconds of `monotonic_us`."""
+        self._greeting = access.login or (b"PING",)
+        self._greeted: asyncio.Future[ReceivedReply] = asyncio.get_running_loop().create_future()
+        self._connection = AsyncConnection(server, access.tls, self)
+        self._load = load
+        self._is_open = False
+
+    async def open(self, *, timeout_s: float) -> None:
+        """Connects and logs in, so that neither counts as the latency of a request.
+
+        Raises:
+            NoAnswerError: the node cannot be reached, or refuses the connection.
+        """
+        server = self.server
+        try:
+            await self._connection.open(timeout_s=timeout_s)
+        except OSError as error:
+            raise NoAnswerError(f"cannot connect to {server}: {error.strerror or error}") from error
+        self._connection.send(encode_command(*self._greeting))
+        try:
+            async with asyncio.timeout(timeout_s):
+                reply = await self._greeted
+            self._is_open = isinstance(reply, bytes) and not self._connection.closed.done()
+        except TimeoutError as error:
+            raise NoAnswerError(f"{server} did not answer within {timeout_s:g} s") from error
+        finally:
+            if not self._is_open:
+                self.close()
+        if not self._is_open:
+            refusal = None if isinstance(reply, bytes) else reply
+            raise NoAnswerError(f"{server} refuses a connection: {refusal or 'it was closed'}")
+
+    def send(self, requests: bytes, due_us: list[int]) -> None:
+        """Sends requests that were due at these times."""
+        self.waiting.extend(due_us)
+        self._connection.send(requests)
+
+    def close(self) -> None:
+        """Ends the connection without telling the load."""
+        self._connection.abort()
+
+    def replies_arrived(self, replies: list[ReceivedReply]) -> None:
+        if not replies:
+            return
+        if len(replies) <= len(self.waiting):
+            self._load.replies_arrived(self, replies)
+        elif not self._greeted.done():
+            self._greeted.set_result(replies[0])
+        else:
+            self.connection_lost(None)
+
+    def connection_lost(self, _: Exception | None, /) -> None:
+        if self._is_open:
+            self._load.connection_lost(self)
+        elif not self._greeted.done():
+            self._greeted.set_result(None)
+
+
 class Load:
     """Connections that send encoded commands.
 
     Args:
-        recorder: receives the outcome of each request.
         timeout_s: how long the servers may be silent while the last replies are awaited.
         expected: the only reply that counts as a success; by default, any reply but an error.
-
-    Attributes:
-        lost: the number of connections that were lost or timed out.
     """
 
     def __init__(
         self, recorder: LoadRecorder, *, timeout_s: float, expected: bytes | None = None
     ) -> None:
         self.lost = 0
+        """The number of connections that were lost or timed out."""
         self._recorder = recorder
         self._timeout_s = timeout_s
         self._expected = expected
-        self._connections: list[LoadConnection] = []
+        self._connections: list[_LoadConnection] = []
         self._pipelined: Iterator[bytes] = iter(())
         self._pipeline = 1
         self._unanswered = 0
@@ -71,7 +138,7 @@ class Load:
     ) -> None:
         """Opens connections to the servers in turn; raises `NoAnswerError` if one fails."""
         for server in islice(cycle(servers), count):
-            connection = LoadConnection(server, access, self)
+            connection = _LoadConnection(server, access, self)
             await connection.open(timeout_s=timeout_s)
             self._connections.append(connection)
 
@@ -109,7 +176,7 @@ class Load:
         async with self.at_full_speed(requests, pipeline=pipeline):
             await self._wait_for_replies()
 
-    def _send_pipeline(self, connection: LoadConnection) -> None:
+    def _send_pipeline(self, connection: _LoadConnection) -> None:
         if requests := list(islice(self._pipelined, self._pipeline)):
             self._send(connection, requests, [monotonic_us()] * len(requests))
 
@@ -140,7 +207,7 @@ class Load:
     ) -> int:
         """Sends the requests that are due, within the limits; returns how many are held back."""
         due = 1 + int((monotonic_us() - begun_us) * rate / 1e6)
-        batches: dict[LoadConnection, tuple[list[bytes], list[int]]] = {}
+        batches: dict[_LoadConnection, tuple[list[bytes], list[int]]] = {}
         unanswered = self._unanswered
         last = min(due, self._scheduled + at_most)
         while self._scheduled < last and self._connections and unanswered < MAX_UNANSWERED:
@@ -159,11 +226,11 @@ class Load:
 
     # ------------------------------------------------------------------ outcomes
 
-    def _send(self, connection: LoadConnection, requests: list[bytes], due_us: list[int]) -> None:
+    def _send(self, connection: _LoadConnection, requests: list[bytes], due_us: list[int]) -> None:
         self._unanswered += len(requests)
         connection.send(b"".join(requests), due_us)
 
-    def replies_arrived(self, connection: LoadConnection, replies: list[ReceivedReply]) -> None:
+    def replies_arrived(self, connection: _LoadConnection, replies: list[ReceivedReply]) -> None:
         self._replied_us = now_us = monotonic_us()
         for reply in replies:
             due_us = connection.waiting.popleft()
@@ -177,10 +244,10 @@ class Load:
             self._send_pipeline(connection)
         self._settle(len(replies))
 
-    def connection_lost(self, connection: LoadConnection) -> None:
+    def connection_lost(self, connection: _LoadConnection) -> None:
         self._drop(connection, f"no reply: the connection to {connection.server} was lost")
 
-    def _drop(self, connection: LoadConnection, reason: str) -> None:
+    def _drop(self, connection: _LoadConnection, reason: str) -> None:
         self._connections.remove(connection)
         connection.close()
         self.lost += 1
@@ -204,3 +271,28 @@ class Load:
                 await asyncio.wait_for(self._is_idle.wait(), _CHECK_S)
         for connection in [each for each in self._connections if each.waiting]:
             self._drop(connection, f"no reply from {connection.server} for {self._timeout_s:g} s")
+
+
+class Stopwatch:
+    """Measures the time since its creation, and whether this process has limited a load."""
+
+    def __init__(self) -> None:
+        self._begun_us = monotonic_us()
+        self._busy_before_s = _busy_s()
+
+    @property
+    def seconds(self) -> float:
+        return max(1, monotonic_us() - self._begun_us) / 1e6
+
+    @property
+    def busy_share(self) -> float:
+        """The share of the time in which the process ran or waited for a processor, 0 to 1."""
+        return min(1.0, (_busy_s() - self._busy_before_s) / self.seconds)
+
+
+def _busy_s() -> float:
+    try:
+        waited_ns = int(_SCHEDSTAT.read_text().split()[1])
+    except OSError:  # only Linux has this file
+        waited_ns = 0
+    return time.process_time() + waited_ns / 1e9

@@ -1,15 +1,33 @@
-"""Help on commands and their completion in `quorate shell`, from the reply to `COMMAND DOCS`."""
+"""The prompt of `quorate shell`: its history, help, and the completion of commands and keys.
 
-from collections.abc import Iterator, Sequence
+The history is kept in memory only, because it may hold data. Lines that may hold a password are
+left out of it. Help and commands come from the node's `COMMAND DOCS`, and keys from a scan of
+limited length.
+"""
+
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
-from quorate.cli.shell.connection import ShellReply
-from quorate.cli.shell.text import escape
+from quorate.cli.shell.session import ShellConnection
+from quorate.cli.shell.text import ShellReply, as_word, escape
 from quorate.protocol.replies import SimpleString
+from quorate.runtime.clock import monotonic_us
 from quorate.wire.errors import ProtocolError
+
+Complete = Callable[[Sequence[str], str], list[str]]
+"""Returns the completions of a word, given the preceding words and its first characters."""
+
+_may_hold_password = re.compile(
+    r"\W*(AUTH|HELLO\b.*\bAUTH|ACL\W+SETUSER|CONFIG\b.*\bREQUIREPASS)\b", re.IGNORECASE
+).match
+
+_words = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\S)+""").findall
 
 _OWN_COMMANDS = {
     "CLEAR": "Clears the screen.",
@@ -17,6 +35,48 @@ _OWN_COMMANDS = {
     "HELP": "Lists the commands, or shows the arguments of the ones named.",
     "STATUS": "Shows the state of the nodes, as `quorate status` does.",
 }
+
+MAX_KEYS = 100
+"""The most keys that are offered."""
+MAX_SCAN_US = 300_000
+"""No further part of a scan is asked for after this long."""
+_KEYS_PER_PART = b"1000"
+
+
+def line_editor(complete: Complete) -> Callable[[str], str]:
+    """Returns a function like `input`, with history and completion if Python has readline."""
+    sys.stdin.reconfigure(errors="surrogateescape")  # type: ignore[union-attr]  # a terminal
+    try:
+        import readline  # noqa: PLC0415 - some builds of Python lack it
+    except ImportError:
+        return input
+    found: list[str] = []
+
+    def next_candidate(word: str, position: int) -> str | None:
+        """Is called with 0, 1, ... until it returns None."""
+        if position == 0:
+            before = readline.get_line_buffer()[: readline.get_begidx()]
+            found[:] = complete(_words(before), word)
+            if len(found) == 1:
+                found[0] += " "
+        return found[position] if position < len(found) else None
+
+    def read_line(prompt: str) -> str:
+        line = input(prompt)
+        last = readline.get_history_item(readline.get_current_history_length())
+        if line and line != last and not _may_hold_password(line):
+            readline.add_history(line)
+        return line
+
+    readline.set_auto_history(False)
+    readline.set_completer(next_candidate)
+    readline.set_completer_delims(" ")
+    is_libedit = "libedit" in (readline.__doc__ or "")  # as on macOS
+    readline.parse_and_bind("bind ^I rl_complete" if is_libedit else "tab: complete")
+    return read_line
+
+
+# ---------------------------------------------------------------------- commands
 
 
 class _Argument(msgspec.Struct):
@@ -36,14 +96,7 @@ class _Command(msgspec.Struct):
 
 
 class Help:
-    """The descriptions of a node's commands.
-
-    Args:
-        docs: the reply to `COMMAND DOCS`.
-
-    Raises:
-        ProtocolError: the reply has another form.
-    """
+    """A node's reply to `COMMAND DOCS`. Raises `ProtocolError` if that has another form."""
 
     def __init__(self, docs: ShellReply) -> None:
         try:
@@ -68,12 +121,7 @@ class Help:
         return [" ".join((name.upper(), *map(_syntax, command.arguments))), command.summary]
 
     def complete(self, before: Sequence[str], word: str) -> list[str]:
-        """Returns the completions of the last word of a line.
-
-        Args:
-            before: the words before it.
-            word: its first characters.
-        """
+        """Returns the completions of `word`, the begun last word of a line."""
         candidates = list(self._commands)
         if before and before[0].upper() != "HELP":
             command = self._commands.get(before[0].upper(), _Command())
@@ -156,3 +204,44 @@ def _tokens(arguments: Sequence[_Argument]) -> Iterator[str]:
         if argument.token:
             yield argument.token
         yield from _tokens(argument.arguments)
+
+
+# ---------------------------------------------------------------------- keys
+
+
+def complete_key(connection: ShellConnection, word: str) -> list[str]:
+    """Returns the keys that begin with what was typed, in the form in which they can be typed.
+
+    If the scan was cut short, `word` itself is among them. The editor then lists the keys, but
+    inserts nothing: the key that is meant may not have been found.
+
+    Raises:
+        OSError: the connection has failed.
+        ProtocolError: a reply is malformed.
+    """
+    is_quoted = word.startswith('"')
+    certain = word[1:].partition("\\")[0].removesuffix('"') if is_quoted else word
+    pattern = re.sub(rb"[\\*?\[]", rb"\\\g<0>", os.fsencode(certain)) + b"*"
+    keys, is_complete = _scan(connection, pattern)
+    words = sorted({as_word(key, is_quoted=is_quoted) for key in keys})
+    if is_quoted:
+        words = [each for each in words if each.startswith(word)]
+    if words and not (is_complete and len(words) <= MAX_KEYS):
+        return [word, *words[:MAX_KEYS]]
+    return words
+
+
+def _scan(connection: ShellConnection, pattern: bytes) -> tuple[list[bytes], bool]:
+    """Returns keys that match, and whether these are all."""
+    deadline = monotonic_us() + MAX_SCAN_US
+    keys: list[bytes] = []
+    cursor = b"0"
+    while len(keys) <= MAX_KEYS and monotonic_us() < deadline:
+        reply = connection.call(b"SCAN", cursor, b"MATCH", pattern, b"COUNT", _KEYS_PER_PART)
+        if not isinstance(reply, list):  # the user may not scan, or the node has no majority
+            break
+        cursor, found = cast("tuple[bytes, list[bytes]]", reply)
+        keys += found
+        if cursor == b"0":
+            return keys, True
+    return keys, False

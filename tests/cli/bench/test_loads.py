@@ -5,10 +5,16 @@ import msgspec
 import pytest
 
 from quorate.admin.errors import CommandFailure
-from quorate.cli.bench.command import bench
-from quorate.cli.bench.disk import meaning_of
-from quorate.cli.bench.plan import LoadShape, make_plan
-from quorate.cli.bench.results import MAX_ERROR_KINDS, LoadResult, LoadTally, format_row, notes_on
+from quorate.cli.bench.bench import bench, meaning_of
+from quorate.cli.bench.loads import (
+    MAX_ERROR_KINDS,
+    LoadResult,
+    LoadShape,
+    LoadTally,
+    format_row,
+    make_plan,
+    notes_on,
+)
 from quorate.tools.bench.disk import SyncSpeed
 from quorate.tools.bench.latencies import Percentiles
 

@@ -1,14 +1,29 @@
-"""`quorate bench --disk`: how quickly a node could write its log to a directory."""
+"""`quorate bench`: its options, and how quickly a node could write its log to a directory.
+
+`cluster.py` measures a cluster, with the loads that `loads.py` makes of the options.
+"""
 
 import shutil
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.bench.results import LATENCY_HEADINGS, format_latencies
-from quorate.cli.common.formatting import format_bytes
+from quorate.cli.bench.cluster import bench_cluster
+from quorate.cli.bench.loads import (
+    DEFAULT_CONNECTIONS,
+    DEFAULT_KEYS,
+    LATENCY_HEADINGS,
+    format_latencies,
+    make_plan,
+)
+from quorate.cli.common.cluster_options import cluster_options, servers_to_change
+from quorate.cli.common.parameters import Directory, Seconds, WholeNumber, typed_option
+from quorate.cli.common.terminal import format_bytes
+from quorate.client.connection.access import Access
 from quorate.raft.settings import Settings
 from quorate.runtime.files.system_errors import explained
 from quorate.server.disk.log_writer import SLOW_SYNC_S
@@ -24,7 +39,93 @@ _WRITE_BYTES = (256, 16 * 1024, 1024 * 1024)
 _IMPLAUSIBLE_SYNC_MS = 0.02
 
 
-class DiskReport(msgspec.Struct, frozen=True):
+@click.command()
+@partial(cluster_options, unless="disk")
+@click.option("--disk", type=Directory(), help="Measure the disk of this directory instead.")
+@click.option(
+    "--seconds",
+    type=Seconds(0.01, 86_400),
+    default=3.0,
+    show_default=True,
+    help="How long each load runs.",
+)
+@click.option("--only", type=click.Choice(["writes", "reads"]), help="Measure only this kind.")
+@click.option(
+    "--connections",
+    type=WholeNumber(1, 10_000),
+    metavar="N",
+    help=f"Connections of the load; {DEFAULT_CONNECTIONS} with --pipeline or --rate.",
+)
+@click.option(
+    "--pipeline",
+    type=WholeNumber(1, 1024),
+    metavar="N",
+    help="Commands that a connection sends before it waits for their replies; 1 by default, and "
+    "at most 64 MiB of values in all.",
+)
+@click.option(
+    "--rate",
+    type=WholeNumber(1, 1_000_000),
+    metavar="N",
+    help="Send this many commands a second, instead of as many as possible.",
+)
+@click.option(
+    "--value-bytes",
+    type=WholeNumber(0, 64 * 2**20),
+    metavar="N",
+    default=64,
+    show_default=True,
+    help="The size of each value.",
+)
+@click.option(
+    "--keys",
+    type=WholeNumber(1, 100_000_000),
+    metavar="N",
+    help=f"How many keys to use; by default {DEFAULT_KEYS:,}, or as many as fit in 16 MiB.",
+)
+@click.option("--allow-large", is_flag=True, help="Allow keys that take over 256 MiB on a node.")
+@click.option("--spread", is_flag=True, help="Connect to all of --servers, not only the leader.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Seconds(0.01, 3600),
+    default=10.0,
+    show_default=True,
+    help="Seconds to wait for a node.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
+def bench(
+    *,
+    servers: tuple[str, ...],
+    access: Access,
+    disk: Path | None,
+    seconds: float,
+    as_json: bool,
+    **loads: Any,  # noqa: ANN401 - the arguments of `make_plan`
+) -> None:
+    """Measures the speed of a cluster, or of a disk.
+
+    In a cluster, it measures writes and reads a second and their latency, in a few loads or in
+    the one that --connections, --pipeline and --rate describe. It uses its own keys and removes
+    them. A load without --rate saturates the cluster, which slows other clients down.
+
+    With --disk, it measures how quickly a node could write its log there.
+
+    The exit status is 1 if a command has failed.
+    """
+    if disk is not None:
+        if option := typed_option(other_than={"disk", "seconds", "as_json"}):
+            raise click.UsageError(f"{option} is for a cluster: leave it out, or --disk")
+        _bench_disk(disk, seconds=seconds, as_json=as_json)
+    else:
+        plan = make_plan(seconds=seconds, **loads)
+        bench_cluster(servers_to_change(servers, access), access, plan, as_json=as_json)
+
+
+# ---------------------------------------------------------------------- --disk
+
+
+class _DiskReport(msgspec.Struct, frozen=True):
     """The output of `--json`."""
 
     directory: str
@@ -32,12 +133,12 @@ class DiskReport(msgspec.Struct, frozen=True):
     notes: list[str]
 
 
-def bench_disk(directory: Path, *, seconds: float, as_json: bool) -> None:
+def _bench_disk(directory: Path, *, seconds: float, as_json: bool) -> None:
     """Measures each write size for `seconds`, and prints the result."""
     speeds = _measure(directory, seconds)
     notes = meaning_of(speeds[0], speeds[-1])
     if as_json:
-        report = DiskReport(str(directory), speeds, notes)
+        report = _DiskReport(str(directory), speeds, notes)
         click.echo(msgspec.json.format(msgspec.json.encode(report)))
         return
     click.echo(f"{'latency in ms':>66}")

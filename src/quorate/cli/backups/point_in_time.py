@@ -7,7 +7,10 @@ for a fraction of a second and `14-03` for a zone.
 
 import re
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
+from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import click
 
 from quorate.archive.names import format_date, milliseconds_of
 from quorate.restore.points_in_time import PointInTime
@@ -34,7 +37,8 @@ _MONTH_NAME = rf"(?P<month>{_one_of(_MONTHS)})"
 _DAY_MONTH, _MONTH_DAY = rf"{_DAY}\.?[ /-]{_MONTH_NAME}", f"{_MONTH_NAME} {_DAY}"
 _TIME = (
     r"(?P<hour>\d\d|\d(?!\d))"
-    r"(?:(?P<mark>[:.-]?)(?P<minute>\d\d)(?:(?P=mark)(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?)?"
+    r"(?:(?P<separator>[:.-]?)(?P<minute>\d\d)"
+    r"(?:(?P=separator)(?P<second>\d\d)(?:[.,](?P<fraction>\d+))?)?)?"
     r"(?: ?(?P<half>[ap]m))?"
 )
 _ZONE = (
@@ -71,6 +75,23 @@ _ADVICE = (
     (r"\d\d?[:.h-]\d\d\D?.{0,12}", "it lacks the day"),
     (rf"{_WEEKDAY}{_MONTH_DAY} \d\d:\d\d:\d\d(?: \D.*)?", "it lacks the year"),
 )
+
+
+class PointInTimeType(click.ParamType):  # type: ignore[type-arg]  # generic only for type checkers
+    """The index of an entry, or a time."""
+
+    name = "time|index"
+
+    def convert(
+        self,
+        value: Any,  # noqa: ANN401 - click's signature
+        param: click.Parameter | None,
+        ctx: click.Context | None,
+    ) -> PointInTime:
+        try:
+            return parse_point_in_time(str(value))
+        except ValueError as error:
+            self.fail(f"{value!r} is no moment: {error}", param, ctx)
 
 
 def parse_point_in_time(text: str) -> PointInTime:
@@ -134,13 +155,17 @@ def _hour(parts: dict[str, str]) -> int:
     hour, half, minute = int(parts["hour"] or 0), parts["half"].lower(), parts["minute"]
     has_zone = parts["offset"] or parts["zone"]
     is_like_file_name = parts["before"] in {"_", "-"}
-    if parts["mark"] == "-" and not (parts["second"] or has_zone or is_like_file_name):
+    if parts["separator"] == "-" and not (parts["second"] or has_zone or is_like_file_name):
         raise ValueError(
             f"-{minute} may be minutes or a zone: write {hour:02d}:{minute}, or "
             f"{hour:02d}:00-{minute}:00"
         )
     # 2026-12-25-05:00 may be a day with its zone.
-    if parts["before"] in {"-", ":"} and not parts["second"] and parts["mark"] not in {"-", "."}:
+    if (
+        parts["before"] in {"-", ":"}
+        and not parts["second"]
+        and parts["separator"] not in {"-", "."}
+    ):
         raise ValueError(f"it is not clear where the time begins; {_EXAMPLES}")
     if not minute and parts["offset"].startswith("-") and is_like_file_name:
         raise ValueError(f"it is not clear where the zone begins; {_EXAMPLES}")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.common.password_variable import with_password_from
+from quorate.cli.common.cluster_options import with_password_from
 from quorate.client.connection.access import ANONYMOUS, read_password
 from quorate.runtime.files.secret_files import MAX_FILE_BYTES
 from quorate.wire.resp_client import encode_command

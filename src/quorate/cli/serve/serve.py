@@ -1,6 +1,9 @@
-"""`quorate serve`: runs one node."""
+"""`quorate serve`: runs one node.
 
-import logging
+An option is declared here, is a field of `ServeOptions` in `options.py`, and is a key in
+`config_file.py` unless it concerns a single start.
+"""
+
 import os
 import select
 import signal
@@ -28,8 +31,14 @@ from quorate.cli.serve.log_format import (
     use_log_format,
 )
 from quorate.cli.serve.next_start import NextStartReader
-from quorate.cli.serve.options import DEFAULT_ARCHIVE_HOLD_BYTES, ServeOptions, fitted_server_config
-from quorate.cli.serve.single_node import has_variables, prepare_single_node, with_single_defaults
+from quorate.cli.serve.options import (
+    DEFAULT_ARCHIVE_HOLD_BYTES,
+    ServeOptions,
+    fitted_server_config,
+    has_variables,
+    prepare_single_node,
+    with_single_defaults,
+)
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.lua.self_check import LuaDiffersError
 from quorate.node.limits import NodeLimits
@@ -43,8 +52,6 @@ from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.memory_tuning import make_threads_small
 from quorate.server.serve import run_server
 from quorate.storage.errors import StorageError
-
-log = logging.getLogger("quorate")
 
 _RAFT = Settings()
 _LIMITS = NodeLimits()
@@ -381,7 +388,7 @@ class _ServeCommand(click.Command):
     is_flag=True,
     envvar="QUORATE_PREVIEW_LEVEL",
     expose_value=False,
-    help="Has no effect. It is accepted because release 0.2.0 has it.",
+    hidden=True,  # it has no effect, and is accepted because release 0.2.0 has it
 )
 @click.option(
     "--enable-debug-command",

@@ -1,7 +1,7 @@
 """Turns what an operator gives as a source into a plain backup file or a plain folder.
 
 A pipe, an object in S3, and anything that is compressed or packed is unpacked into a temporary
-folder. The source is never changed, and what cannot be unpacked is named for what it is.
+folder. The source is never changed, and the error for any other file says what kind it is.
 """
 
 import contextlib
@@ -43,20 +43,18 @@ from quorate.storage.readables import ReadingStream
 
 STANDARD_INPUT = "standard input"
 _MAX_NESTING = 2
-"""How many tar or zip files may lie around a backup."""
+"""How many nested tar or zip files may enclose a backup."""
 _MAX_DEPTH = 32
-"""How many folders in such a file may lie around the data."""
+"""How many nested folders in such a file may enclose the data."""
 _SPARED_SHARE = 0.1
 """The space that stays free, as a share of what was unpacked."""
 _CHUNK_BYTES = 1024 * 1024
 
 
 class Unpacker:
-    """Unpacks one source. Its methods raise `CommandFailure` and `StorageError`.
+    """Unpacks one source, which messages call `name`. Raises `CommandFailure` and `StorageError`.
 
-    Args:
-        name: the source's name in messages.
-        stack: closes the files and removes the temporary ones.
+    `stack` closes the files and removes the temporary ones.
     """
 
     def __init__(self, name: str, stack: contextlib.ExitStack) -> None:

@@ -17,13 +17,9 @@ import msgspec
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import check_one_cluster
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.shell.connection import ShellConnection, ShellReply
-from quorate.cli.shell.editing import line_editor
-from quorate.cli.shell.help import Help
-from quorate.cli.shell.keys import complete_key
-from quorate.cli.shell.session import NoServerError, ShellSession, UnansweredError
-from quorate.cli.shell.shapes import Shapes
-from quorate.cli.shell.text import escape, format_reply, format_text, split_line
+from quorate.cli.shell.prompt import Help, complete_key, line_editor
+from quorate.cli.shell.session import NoServerError, ShellConnection, ShellSession, UnansweredError
+from quorate.cli.shell.text import Shapes, ShellReply, escape, format_reply, format_text, split_line
 from quorate.client.connection.access import Access
 from quorate.client.core.errors import access_error_of
 from quorate.protocol.replies import ErrorReply

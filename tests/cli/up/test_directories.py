@@ -7,7 +7,7 @@ import pytest
 from tests.support.running import free_base_port
 
 from quorate.admin.errors import CommandFailure
-from quorate.cli.up.opening import open_cluster
+from quorate.cli.up.up import open_cluster
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.net.local_ports import free_ports

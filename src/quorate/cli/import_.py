@@ -1,26 +1,36 @@
-"""`quorate import`: moves the data of a Redis, a Valkey or a file into a cluster."""
+"""`quorate import`: its options, its terminal, and what it says after a failure.
+
+`tools/importing` moves the data of a Redis, a Valkey or a file into the cluster.
+"""
 
 import contextlib
 import os
+import re
+import select
+import signal
 import stat
 import sys
 from pathlib import Path
-from typing import Any
+from types import FrameType
+from typing import Any, NamedTuple
+from urllib.parse import unquote_to_bytes
 
 import click
-from click.core import ParameterSource
 
 from quorate.admin.access_advice import with_advice
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.survey import check_one_cluster
-from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.default_servers import servers_to_change
-from quorate.cli.common.parameters import Directory, Seconds, Size
-from quorate.cli.common.password_variable import with_password_from
+from quorate.cli.common.cluster_options import (
+    cluster_options,
+    servers_to_change,
+    with_password_from,
+)
+from quorate.cli.common.parameters import Directory, Seconds, Size, is_typed
+from quorate.cli.common.terminal import ProgressLine, is_in_background
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
-from quorate.cli.transfer.import_console import ImportConsole
-from quorate.cli.transfer.import_source import Server, parse_source
 from quorate.client.connection.access import Access, client_context, read_password
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.clock import monotonic_us
 from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
 from quorate.runtime.files.system_errors import cause_of
 from quorate.tools.importing.clocks import check_date, warn_if_own_clock_differs
@@ -29,6 +39,7 @@ from quorate.tools.importing.following.live import LiveImport
 from quorate.tools.importing.following.shards import Shards
 from quorate.tools.importing.following.switch import SwitchPlan
 from quorate.tools.importing.reports import (
+    Console,
     ImportFailedError,
     Omissions,
     OutdatedFilesError,
@@ -38,11 +49,25 @@ from quorate.tools.importing.source import Source
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
 
-SWITCH_INTERVAL_S = 0.0005
+_THREAD_SWITCH_INTERVAL_S = 0.0005
 """Python's thread switch interval. The thread that reads the source waits this long for each
 TLS record of 16 KiB."""
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
+
+_REDIS_PORT = 6379
+
+_HAS_TLS = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
+_URL = re.compile(
+    r"(?P<scheme>\w+)://(?:(?P<login>.*)@)?(?P<address>[^/?]*)(?P<rest>.*)", re.DOTALL
+)
+_HOST_AND_PORT = re.compile(r"[^/]+:\d+")
+_FORMS = "give redis://HOST:PORT, rediss://HOST:PORT for TLS, or a file"
+
+LOG_INTERVAL_US = 5_000_000
+"""The interval between progress lines when the output is not a terminal."""
+MAX_INTERRUPTION_DELAY_S = 2
+_STDIN = 0
 
 
 @click.command("import")
@@ -122,7 +147,7 @@ def import_(
     if single_file and (server is not None or os.path.isdir(source)):  # noqa: PTH112 - never raises
         raise click.UsageError("--single-file needs a file as SOURCE")
     name = "standard input" if source == "-" else source if server is None else server.address
-    console = ImportConsole(is_live=server is not None)
+    console = _ImportConsole(is_live=server is not None)
     omissions = Omissions(console, are_allowed=skip_unsupported)
     servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
@@ -171,44 +196,7 @@ def import_(
         console.say(f"skipped: {omissions.count:,}, each named in a warning")
 
 
-def _refuse_options(names: list[str]) -> None:
-    context = click.get_current_context()
-    for name in names:
-        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            option = f"--{name.replace('_', '-')}"
-            raise click.UsageError(f"{option} is for a running source, and SOURCE is a file")
-
-
-def _check_readable(path: str) -> None:
-    if path == "-":
-        if sys.stdin is None or sys.stdin.isatty():
-            raise click.UsageError("SOURCE is -, but nothing is piped into standard input")
-        return
-    try:
-        if stat.S_ISREG(Path(path).stat().st_mode):  # a named pipe can be opened only once
-            Path(path).open("rb").close()
-    except OSError as error:
-        raise CommandFailure(
-            f"cannot read {path}: {cause_of(error)}. Give a file, or redis://HOST:PORT",
-            ExitStatus.USAGE,
-        ) from None
-
-
-def _source_of(server: Server, options: dict[str, Any]) -> Source:
-    files = [options[f"source_{name}"] for name in ("ca", "cert", "key")]
-    password_file = options["source_password_file"]
-    try:
-        context = client_context(*files) if server.has_tls or any(files) else None
-        password = None if password_file is None else read_password(password_file)
-    except ValueError as error:
-        raise CommandFailure(str(error), ExitStatus.USAGE) from None
-    access = Access(options["source_user"] or server.user, password, context)
-    if password is None:
-        access = with_password_from(SOURCE_PASSWORD_VARIABLE, access, [server.address])
-    return Source(server.address, access)
-
-
-def _check_cluster(target: Target, console: ImportConsole, *, replace: bool) -> None:
+def _check_cluster(target: Target, console: Console, *, replace: bool) -> None:
     target.connect()
     check_date(target, console)
     if not replace and (keys := target.count_keys()):
@@ -222,12 +210,12 @@ def _live_import(
     shards: Shards,
     target: Target,
     omissions: Omissions,
-    console: ImportConsole,
+    console: "_ImportConsole",
     options: dict[str, Any],
     *,
     replace: bool,
 ) -> LiveImport:
-    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
     plan = SwitchPlan(
         options["switch"], options["pause_source"], options["compare"], console.how_to_ask
     )
@@ -275,3 +263,177 @@ def _state(error: BaseException, target: Target, live: LiveImport | None, *, rep
         else "run FLUSHALL and FUNCTION FLUSH on the cluster, and the import again"
     )
     return f"The cluster has incomplete or outdated data{held}. Go on using the source; {again}"
+
+
+# ---------------------------------------------------------------------- SOURCE
+
+
+class Server(NamedTuple):
+    address: str
+    has_tls: bool = False
+    user: bytes | None = None
+
+
+def parse_source(text: str) -> Server | None:
+    """Returns the server; None for a file or standard input.
+
+    Raises:
+        ValueError: the text is wrong. The error never repeats a password.
+    """
+    url = _URL.fullmatch(text.strip())
+    if url is None:
+        if "@" in text and _HOST_AND_PORT.fullmatch(text) and not Path(text).exists():
+            raise ValueError(
+                f"{_FORMS}, and the login with --source-user and {SOURCE_PASSWORD_VARIABLE}"
+            )
+        if _HOST_AND_PORT.fullmatch(text) and not Path(text).exists():
+            parse_address(text)
+            return Server(text)
+        return None
+    scheme, address = url["scheme"].lower(), url["address"]
+    if scheme not in _HAS_TLS:
+        raise ValueError(f"{scheme}:// is not supported: {_FORMS}")
+    user, _, password = (url["login"] or "").partition(":")
+    if password:
+        raise ValueError(
+            "all users of this machine can read a password on the command line: give "
+            f"--source-password-file, or set {SOURCE_PASSWORD_VARIABLE}"
+        )
+    if url["rest"] not in {"", "/", "/0"}:
+        raise ValueError(
+            "leave out what follows the port: all databases are imported, each with its number"
+        )
+    if ":" not in address.rpartition("]")[2]:
+        address = f"{address}:{_REDIS_PORT}"
+    parse_address(address)
+    return Server(address, _HAS_TLS[scheme], unquote_to_bytes(user) or None)
+
+
+def _source_of(server: Server, options: dict[str, Any]) -> Source:
+    files = [options[f"source_{name}"] for name in ("ca", "cert", "key")]
+    password_file = options["source_password_file"]
+    try:
+        context = client_context(*files) if server.has_tls or any(files) else None
+        password = None if password_file is None else read_password(password_file)
+    except ValueError as error:
+        raise CommandFailure(str(error), ExitStatus.USAGE) from None
+    access = Access(options["source_user"] or server.user, password, context)
+    if password is None:
+        access = with_password_from(SOURCE_PASSWORD_VARIABLE, access, [server.address])
+    return Source(server.address, access)
+
+
+def _refuse_options(names: list[str]) -> None:
+    for name in names:
+        if is_typed(name):
+            option = f"--{name.replace('_', '-')}"
+            raise click.UsageError(f"{option} is for a running source, and SOURCE is a file")
+
+
+def _check_readable(path: str) -> None:
+    if path == "-":
+        if sys.stdin is None or sys.stdin.isatty():
+            raise click.UsageError("SOURCE is -, but nothing is piped into standard input")
+        return
+    try:
+        if stat.S_ISREG(Path(path).stat().st_mode):  # a named pipe can be opened only once
+            Path(path).open("rb").close()
+    except OSError as error:
+        raise CommandFailure(
+            f"cannot read {path}: {cause_of(error)}. Give a file, or redis://HOST:PORT",
+            ExitStatus.USAGE,
+        ) from None
+
+
+# ---------------------------------------------------------------------- the terminal
+
+
+class _ImportConsole:
+    """Handles SIGINT, SIGTERM and SIGHUP once it is created.
+
+    Args:
+        is_live: whether there is a switch, which SIGUSR1 or a line on standard input asks for. If
+            so, the first interrupt is deferred until the next progress report, between two batches.
+    """
+
+    def __init__(self, *, is_live: bool) -> None:
+        self._progress = ProgressLine()
+        self._logged_at = monotonic_us()
+        self._defers_interrupt = is_live
+        self._is_interrupted = False
+        self._is_switch_asked = False
+        self._has_input = sys.stdin is not None
+        self._has_waited = False
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup
+                signal.signal(number, self._interrupt)
+        if is_live:
+            signal.signal(signal.SIGALRM, self._interrupt)
+            signal.signal(signal.SIGUSR1, self._ask_for_switch)
+
+    def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
+        if not self._defers_interrupt:
+            self._is_interrupted = False
+            signal.alarm(0)
+            raise KeyboardInterrupt
+        self._defers_interrupt, self._is_interrupted = False, True
+        signal.alarm(MAX_INTERRUPTION_DELAY_S)
+
+    def _ask_for_switch(self, _number: int, _frame: FrameType | None) -> None:
+        self._is_switch_asked = True
+
+    def _check_interruption(self) -> None:
+        if self._is_interrupted:
+            self._is_interrupted = False
+            signal.alarm(0)
+            raise KeyboardInterrupt
+
+    @property
+    def how_to_ask(self) -> str:
+        by_signal = f"run `kill -USR1 {os.getpid()}`"
+        return f"press Enter or {by_signal}" if os.isatty(_STDIN) else by_signal
+
+    def say(self, line: str) -> None:
+        self._print(line, is_warning=False)
+
+    def warn(self, line: str) -> None:
+        self._print(f"quorate: warning: {line}", is_warning=True)
+
+    def _print(self, line: str, *, is_warning: bool) -> None:
+        try:
+            self.erase_progress()
+            click.echo(line, err=is_warning)
+        except OSError as error:
+            raise ImportFailedError(f"cannot write the output: {cause_of(error)}") from None
+
+    def show_progress(self, line: str) -> None:
+        self._check_interruption()
+        if sys.stderr.isatty():
+            self._progress.update(line)
+        elif (now := monotonic_us()) - self._logged_at >= LOG_INTERVAL_US:
+            self._logged_at = now
+            self.say(line)
+
+    def erase_progress(self) -> None:
+        self._progress.close()
+
+    def await_switch(self, timeout_s: float) -> bool:
+        if not self._has_waited and os.isatty(_STDIN):
+            while self._has_line(0):  # typed before the import had caught up, and not for a switch
+                pass
+        self._has_waited = True
+        has_line = self._has_line(timeout_s)
+        self._check_interruption()
+        is_asked, self._is_switch_asked = self._is_switch_asked, False
+        return is_asked or has_line
+
+    def _has_line(self, timeout_s: float) -> bool:
+        descriptors = [_STDIN] if self._has_input and not is_in_background() else []
+        if not select.select(descriptors, [], [], timeout_s)[0]:
+            return False
+        try:
+            data = os.read(_STDIN, 4096)
+        except OSError:  # nohup makes standard input unreadable
+            data = b""
+        self._has_input = bool(data)
+        return b"\n" in data

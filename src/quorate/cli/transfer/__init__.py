@@ -1,1 +1,0 @@
-"""`quorate import` and `quorate export`."""
