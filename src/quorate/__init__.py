@@ -29,14 +29,13 @@ from typing import TYPE_CHECKING
 from quorate import compilation, old_paths  # noqa: F401 - first: they choose how modules are loaded
 
 if TYPE_CHECKING:
-    from quorate.classes.context import CommandContext
+    from quorate.classes.context import ClusterRandom, CommandContext
     from quorate.classes.errors import (
         ResultLostError,
         UnstorableError,
         VersionNotInForceError,
     )
     from quorate.classes.marks import command, query, since
-    from quorate.classes.randomness import ClusterRandom
     from quorate.classes.replicated import Replicated
     from quorate.client.clerk.asynchronous import AsyncClerk
     from quorate.client.clerk.blocking import Clerk
@@ -97,10 +96,9 @@ if TYPE_CHECKING:
     from quorate.client.core.pipelines.subscriber import MessageGap
     from quorate.client.core.settings import ClerkSettings
     from quorate.client.redis_py.blocking import Redis as Redis
-    from quorate.embedded.async_handle import AsyncCaller
-    from quorate.embedded.asynchronous import AsyncEmbeddedNode
-    from quorate.embedded.blocking import EmbeddedNode
     from quorate.embedded.errors import NodeStoppedError
+    from quorate.embedded.handle import AsyncCaller
+    from quorate.embedded.nodes import AsyncEmbeddedNode, EmbeddedNode
     from quorate.embedded.replicated_machine import ReplicatedMachine
     from quorate.replica.state_machine import IncompatibleClassError
 
@@ -214,9 +212,8 @@ _HOMES = (
     "classes.replicated",
     "replica.state_machine",
     "embedded.errors",
-    "embedded.async_handle",
-    "embedded.asynchronous",
-    "embedded.blocking",
+    "embedded.handle",
+    "embedded.nodes",
     "embedded.replicated_machine",
 )
 """The modules that are searched for a name of `__all__`, the quickest to import first.

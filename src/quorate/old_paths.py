@@ -42,6 +42,7 @@ _MOVED = {
     "runtime.redis_py.errors": "client.redis_py.errors",
     "server.errors": "server.config",
     "server.replicated_machine": "embedded.replicated_machine",
+    "testing.checker.lines": "testing.checker.history",
     "wire.resp_guard": "wire.resp_limits",
     "wire.resp_large": "wire.resp_limits",
 }

@@ -1,7 +1,6 @@
 """Drives the machine of a class as its node would."""
 
-from quorate.classes.calls import CommandCall
-from quorate.classes.host import ClassHost
+from quorate.classes.host import ClassHost, CommandCall
 from quorate.classes.machine import ClassMachine
 
 START_MS = 1_800_000_000_000

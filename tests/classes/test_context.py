@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from tests.classes.driver import START_MS, OneNode
 
 from quorate import ClusterRandom, Replicated, command, query
-from quorate.classes.executor import TIMERS_PER_ENTRY
-from quorate.classes.timers import TimerTable
+from quorate.classes.context import TimerTable
+from quorate.classes.machine import TIMERS_PER_ENTRY
 
 
 class Alarms(Replicated):

@@ -8,8 +8,7 @@ from tests.node.cluster import SECOND
 from tests.node.test_local_calls import result, started
 
 from quorate import OutcomeUnknownError
-from quorate.embedded.link import NodeLink
-from quorate.embedded.waiting import CHECK_PERIOD_S
+from quorate.embedded.link import CHECK_PERIOD_S, NodeLink
 from quorate.node.local.call import LocalCall
 
 

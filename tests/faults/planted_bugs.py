@@ -31,10 +31,8 @@ from tests.faults.seeds import SEEDS
 from tests.raft.random_worlds import churn
 
 from quorate.testing.lab import suite
-from quorate.testing.lab.environment.edition import Edition
-from quorate.testing.lab.environment.world import CheckFailedError
-from quorate.testing.lab.judgement import Judgement
-from quorate.testing.lab.runner import ClockKind, run_scenario
+from quorate.testing.lab.environment.world import CheckFailedError, Edition
+from quorate.testing.lab.runner import ClockKind, Judgement, run_scenario
 from quorate.testing.simulator.faults.schedule import KINDS
 from quorate.testing.simulator.foundings import simulate_foundings
 from quorate.testing.simulator.settings import RunOptions, draw_options

@@ -1,6 +1,6 @@
 """Reads and writes histories as lines of JSON (docs/checker.md, "The format")."""
 
-from quorate.testing.checker.lines import (
+from quorate.testing.checker.history import (
     HistoryFormatError,
     encode_operation,
     read_history,

@@ -1,5 +1,5 @@
 """Shows a verdict as a web page (docs/checker.md)."""
 
-from quorate.testing.checker.page import render
+from quorate.testing.checker.explanation import render
 
 __all__ = ["render"]

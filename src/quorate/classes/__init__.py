@@ -1,7 +1,7 @@
 """Turns an ordinary typed class into a state machine. Nothing here does I/O.
 
-A user derives from `replicated.Replicated` and puts `marks` on its methods. `definition` reads and
-checks the class. On each node a `host.ClassHost` turns calls into bytes and replies into results,
-and a `machine.ClassMachine` gives the committed calls to the `executor`. `values` encodes
-arguments, results and the state.
+A user derives from `replicated.Replicated`, puts `marks` on its methods, and reads the time from
+its `context`. `definition` reads and checks the class, and `versions` compares it with the stored
+data. On each node the `host` turns calls into bytes, the `machine` executes them, and `replies`
+carries their results back. `values` encodes arguments, results and the state.
 """

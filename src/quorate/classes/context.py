@@ -1,16 +1,23 @@
-"""What a command may use besides the state and its arguments."""
+"""What a command may use besides the state and its arguments: time, random numbers and timers.
 
+All three follow from the log, so they are equal on all nodes and in every replay. The `random`
+module promises a stable sequence only for `random()`, so the algorithms are here. They must never
+change: logs are replayed with them.
+"""
+
+import hashlib
+import heapq
 import math
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, MutableSequence, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Concatenate, ParamSpec
+from typing import Any, Concatenate, ParamSpec, TypeVar
+from uuid import UUID
 
 from quorate.classes.definition import Arguments, ClassDefinition
 from quorate.classes.errors import VersionNotInForceError
-from quorate.classes.randomness import ClusterRandom
-from quorate.classes.timers import TimerTable
 
+ItemT = TypeVar("ItemT")
 Parameters = ParamSpec("Parameters")
 
 MAX_DELAY_S = 1000 * 365 * 24 * 3600
@@ -20,31 +27,27 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Circumstances:
-    """The inputs of the method that is running. The executor sets them; a context shows them.
-
-    Attributes:
-        is_replica: whether a node owns the object, as opposed to a unit test.
-        running_query: the name of the query that is running, if one is.
-        depth: how many commands and queries have been entered and not left.
-        version: the version in force.
-        date_ms: the stored date (`quorate.replica.records`) of the entry, or of the query.
-        shift_ms: the shown date minus the stored one.
-        random: the generator of the entry, made at its first use.
-        runs: how often this process has run each method, to space out checks of the state.
-    """
+    """The inputs of the method that is running. The machine sets them; a context shows them."""
 
     def __init__(self, definition: ClassDefinition) -> None:
         self.definition = definition
         self.is_replica = False
+        """Whether a node owns the object, as opposed to a unit test."""
         self.running_query: str | None = None
         self.depth = 0
+        """How many commands and queries have been entered and not left."""
         self.version = definition.version
+        """The version in force."""
         self.index = 0
         self.date_ms = 0
+        """The stored date (`quorate.replica.records`) of the entry, or of the query."""
         self.shift_ms = 0
+        """The shown date minus the stored one."""
         self.random: ClusterRandom | None = None
+        """The generator of the entry, made at its first use."""
         self.timers = TimerTable()
         self.runs: defaultdict[str, int] = defaultdict(int)
+        """How often this process has run each method, to space out checks of the state."""
 
     def enter(self, *, index: int, date_ms: int) -> None:
         """Sets the time and the random numbers of an entry."""
@@ -91,7 +94,7 @@ class CommandContext:
         return self._circumstances.date_ms / 1000
 
     @property
-    def random(self) -> ClusterRandom:
+    def random(self) -> "ClusterRandom":
         """Replaces the `random` module and `uuid.uuid4()`. Only commands may use it."""
         circumstances = self._circumstances
         circumstances.require_command("draw random numbers")
@@ -159,3 +162,128 @@ class CommandContext:
             args, kwargs = circumstances.definition.decode(Arguments(1, keywords, values))
             getattr(self._instance, name)(*args, **kwargs)
         circumstances.enter(index=circumstances.index + 1, date_ms=end_ms)
+
+
+# ---------------------------------------------------------------------- random numbers
+
+
+class ClusterRandom:
+    """Has the methods of `random.Random` that commands need most.
+
+    The numbers follow from the index and the date of the log entry, so they are not secret. Make a
+    secret in the caller, and pass it as an argument.
+    """
+
+    def __init__(self, index: int, date_ms: int) -> None:
+        self._seed = b"%d %d " % (index, date_ms)
+        self._draws = 0
+
+    def randbytes(self, n: int) -> bytes:
+        """Returns `n` random bytes."""
+        self._draws += 1
+        return hashlib.shake_128(self._seed + b"%d" % self._draws).digest(n)
+
+    def random(self) -> float:
+        """Returns a number from 0 up to, but not including, 1."""
+        return (int.from_bytes(self.randbytes(7)) >> 3) / 2**53
+
+    def uniform(self, a: float, b: float) -> float:
+        """Returns a number between `a` and `b`."""
+        return a + (b - a) * self.random()
+
+    def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int:
+        """Returns an item of `range(start, stop, step)`."""
+        numbers = range(0, start, step) if stop is None else range(start, stop, step)
+        if not numbers:
+            raise ValueError(f"{numbers} is empty")
+        count = (numbers[-1] - numbers[0]) // step + 1  # `len` fails from 2**63 on
+        # With 128 bits more than needed, the bias of the remainder cannot be observed.
+        return numbers[int.from_bytes(self.randbytes(count.bit_length() // 8 + 17)) % count]
+
+    def randint(self, a: int, b: int) -> int:
+        """Returns a whole number from `a` to `b`, both included."""
+        return self.randrange(a, b + 1)
+
+    def choice(self, items: Sequence[ItemT]) -> ItemT:
+        """Returns one of the items."""
+        if not _ordered(items):
+            raise IndexError("cannot choose from an empty sequence")
+        return items[self.randrange(len(items))]
+
+    def shuffle(self, items: MutableSequence[Any]) -> None:
+        """Puts the items into a random order."""
+        for last in range(len(_ordered(items)) - 1, 0, -1):
+            other = self.randrange(last + 1)
+            items[last], items[other] = items[other], items[last]
+
+    def sample(self, items: Sequence[ItemT], k: int) -> list[ItemT]:
+        """Returns `k` items from different positions, in a random order."""
+        count = len(_ordered(items))
+        if not 0 <= k <= count:
+            raise ValueError(f"cannot take {k} of {count} items")
+        moved: dict[int, int] = {}  # a shuffle of the positions that stores only those that moved
+        chosen = []
+        for first in range(k):
+            other = self.randrange(first, count)
+            chosen.append(items[moved.get(other, other)])
+            moved[other] = moved.get(first, first)
+        return chosen
+
+    def uuid(self) -> UUID:
+        """Returns a UUID of version 4."""
+        return UUID(bytes=self.randbytes(16), version=4)
+
+
+def _ordered(items: Sequence[ItemT] | object) -> Sequence[Any]:
+    if not isinstance(items, Sequence):
+        raise TypeError(f"a {type(items).__name__} is not a sequence: pass sorted(items)")
+    return items
+
+
+# ---------------------------------------------------------------------- timers
+
+StoredTimer = tuple[int, str, tuple[str, ...], bytes]
+"""The stored date at which a timer is due, its command, and the keywords and values of its call."""
+
+
+class TimerTable:
+    """Timers by id, and in the order in which they fire: by date, then by id.
+
+    Args:
+        last_id: the last id that was given out. An id is never used again.
+        pending: the timers that have neither fired nor been cancelled.
+    """
+
+    def __init__(self, last_id: int = 0, pending: dict[int, StoredTimer] | None = None) -> None:
+        self.last_id = last_id
+        self.pending = pending or {}
+        self._order: list[tuple[int, int]] = []  # a heap; may hold cancelled timers, but not first
+        self._rebuild_order()
+
+    @property
+    def next_due_ms(self) -> int | None:
+        return self._order[0][0] if self._order else None
+
+    def add(self, timer: StoredTimer) -> int:
+        self.last_id += 1
+        self.pending[self.last_id] = timer
+        heapq.heappush(self._order, (timer[0], self.last_id))
+        return self.last_id
+
+    def remove(self, timer_id: int) -> StoredTimer | None:
+        timer = self.pending.pop(timer_id, None)
+        if len(self._order) > 2 * len(self.pending):
+            self._rebuild_order()
+        while self._order and self._order[0][1] not in self.pending:
+            heapq.heappop(self._order)
+        return timer
+
+    def take_due(self, date_ms: int) -> StoredTimer | None:
+        """Removes and returns the first timer, if it is due."""
+        if not self._order or self._order[0][0] > date_ms:
+            return None
+        return self.remove(self._order[0][1])
+
+    def _rebuild_order(self) -> None:
+        self._order = [(timer[0], timer_id) for timer_id, timer in self.pending.items()]
+        heapq.heapify(self._order)

@@ -14,8 +14,7 @@ import msgspec
 from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, mark_of
 from quorate.classes.values.annotations import ANYTHING
-from quorate.classes.values.catalog import TypeCatalog, hints_of
-from quorate.classes.values.checking import check_value, describe_mismatch
+from quorate.classes.values.catalog import TypeCatalog, check_value, describe_mismatch, hints_of
 from quorate.classes.values.codec import ValueCodec, encode_atoms
 from quorate.classes.values.kinds import ATOMS, type_name
 from quorate.classes.values.records import DeclaredField, Default, RecordKind, constant
@@ -27,30 +26,24 @@ _VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
 class Arguments(msgspec.Struct, frozen=True):
-    """The encoded arguments of a call.
-
-    Attributes:
-        since: the version of the class that has to be in force for the call.
-        keywords: the names of the last values, which were passed by keyword.
-        values: a tuple of all values, encoded as one so that shared objects stay shared.
-    """
+    """The encoded arguments of a call."""
 
     since: int
+    """The version of the class that has to be in force for the call."""
     keywords: tuple[str, ...]
+    """The names of the last values, which were passed by keyword."""
     values: bytes
+    """A tuple of all values, encoded as one so that shared objects stay shared."""
 
 
 class DeclaredMethod:
-    """A command or query.
-
-    Attributes:
-        function: the method with all its decorators.
-        title: the name with that of the class, for messages.
-    """
+    """A command or query."""
 
     def __init__(self, cls: type, name: str, mark: MethodMark, catalog: TypeCatalog) -> None:
-        self.name, self.title = name, f"{type_name(cls)}.{name}"
+        self.name = name
+        self.title = f"{type_name(cls)}.{name}"
         self.function: Callable[..., Any] = getattr(cls, name)
+        """The method with all its decorators."""
         self.is_command, self.since = mark.is_command, mark.since
         self._catalog, self._codec = catalog, ValueCodec(catalog)
         hints = hints_of(mark.function)
@@ -94,8 +87,6 @@ class DeclaredMethod:
         """Checks and encodes the arguments of a call, or raises `TypeError`.
 
         Args:
-            args: the positional arguments.
-            kwargs: the keyword arguments.
             version: the version in force, if a command makes the call. Later fields are then left
                 out, as in the state. Otherwise the call needs the version of each field it uses.
         """
@@ -152,12 +143,6 @@ class _InstanceKind(RecordKind):
 class ClassDefinition:
     """A replicated class whose annotations have been evaluated and checked.
 
-    Attributes:
-        version: the version that this release of the class declares.
-        attributes: the state, by name.
-        codec: encodes the state and arguments.
-        reply_codec: encodes results and exceptions, which may hold types that no annotation names.
-
     Raises:
         TypeError: the class cannot be replicated; the text says why.
     """
@@ -165,12 +150,14 @@ class ClassDefinition:
     def __init__(self, cls: type[Any]) -> None:
         self.cls, self.name = cls, type_name(cls)
         self.version: int = cls.version
+        """The version that this release of the class declares."""
         self._catalog = TypeCatalog()
         hints = {name: hint for name, hint in hints_of(cls).items() if not _is_class_variable(hint)}
         self.attributes = {
             name: self._catalog.declare(name, hint, _default_of(cls, name), f"{self.name}.{name}")
             for name, hint in hints.items()
         }
+        """The state, by name."""
         marks = {name: mark_of(member) for name, member in inspect.getmembers_static(cls)}
         self.methods = {
             name: DeclaredMethod(cls, name, mark, self._catalog)
@@ -178,8 +165,10 @@ class ClassDefinition:
             if mark is not None
         }
         self.reply_codec = ValueCodec(TypeCatalog(self._catalog))
+        """Encodes results and exceptions, which may hold types that no annotation names."""
         self._catalog.add(_InstanceKind(cls, self.attributes))
         self.codec = ValueCodec(self._catalog)
+        """Encodes the state and arguments."""
         self._by_function = {
             member: self.methods[name]
             for base in cls.__mro__

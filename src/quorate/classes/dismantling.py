@@ -35,7 +35,7 @@ def dismantle(pending: list[Any]) -> Iterator[None]:
 
 
 def _take_parts(value: object) -> list[Any]:
-    """Returns the parts of a value; of a large container, itself and some that it has lost."""
+    """Returns the parts of a value. From a large container it removes some, and returns both."""
     if isinstance(value, dict) and len(value) > _STEP_OBJECTS:
         return [value, *(part for _ in range(_STEP_OBJECTS // 2) for part in value.popitem())]
     if isinstance(value, list | set | deque) and len(value) > _STEP_OBJECTS:

@@ -1,24 +1,72 @@
-"""A replicated class on one node: what its callers and its successive machines share."""
+"""A replicated class on one node: what its callers and its successive machines share.
+
+A call is checked and encoded in the caller's thread. The log stores its name and version outside
+its arguments, so a release that lacks the method or its types can still read its version. Calls are
+structs, which are made several times as quickly as named tuples.
+"""
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from quorate.classes.calls import CommandCall, Invocation, QueryCall, decode_call, encode_call
+import msgspec
+
+from quorate.classes.definition import Arguments
 from quorate.classes.replicated import Replicated, definition_of
 from quorate.classes.replies import ReplyCodec
 
 
-class Incident(NamedTuple):
-    """A mistake in the user's class that no caller learns of.
+class CommandCall(msgspec.Struct, frozen=True):
+    """A checked call of a command."""
 
-    Attributes:
-        kind: "timer" or "upgrade" if that has raised; "state" if the state has a wrong value.
-        method: the name of the method that has raised, or after which the value was found.
-    """
+    name: str
+    since: int
+    """The version of the class that has to be in force."""
+    data: bytes
+    """What the log stores, and `ClassMachine.apply` takes."""
+
+
+class QueryCall(msgspec.Struct, frozen=True):
+    """A checked call of a query, which `ClassMachine.query` takes."""
+
+    name: str
+    since: int
+    data: bytes
+
+
+class Invocation(msgspec.Struct, frozen=True):
+    """One run of a user's method; its text is the call as the user would write it."""
 
     kind: str
+    """`command`, `timer`, `query` or `upgrade`."""
+    name: str
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
+
+    def __str__(self) -> str:
+        keywords = (f"{name}={value!r}" for name, value in self.kwargs.items())
+        return f"{self.name}({', '.join((*map(repr, self.args), *keywords))})"
+
+
+_decoder = msgspec.msgpack.Decoder(tuple[str, int, tuple[str, ...], bytes])
+
+
+def encode_call(name: str, arguments: Arguments) -> bytes:
+    return msgspec.msgpack.encode((name, arguments.since, arguments.keywords, arguments.values))
+
+
+def decode_call(data: bytes) -> tuple[str, Arguments]:
+    name, since, keywords, values = _decoder.decode(data)
+    return name, Arguments(since, keywords, values)
+
+
+class Incident(NamedTuple):
+    """A mistake in the user's class that no caller learns of."""
+
+    kind: str
+    """`timer` or `upgrade` if that has raised; `state` if the state has a wrong value."""
     method: str
+    """The name of the method that has raised, or after which the value was found."""
     error: BaseException
 
     def __str__(self) -> str:
@@ -35,7 +83,6 @@ class ClassHost:
     """Turns calls into bytes, and replies into results. Any thread may do both.
 
     Args:
-        cls: the user's class.
         report: is told of each incident, by the thread that applies the log.
         around: lets the simulator watch each invocation.
 

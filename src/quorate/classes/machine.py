@@ -1,18 +1,41 @@
-"""A replicated class as the state machine of a replica."""
+"""A replicated class as the state machine of a replica: it owns the user's object and runs it.
+
+Commands, timers and upgrades get the same inputs on every node. Their exceptions become replies or
+incidents, except those that other nodes may not have, which stop this node.
+
+A snapshot is a header, then the pieces of the state. Python objects cannot be copied on write. So
+the sections are encoded from the live object as they are fetched, and the replica holds its entries
+back until the last one (`Service.holds_entries`). Queries go on. Equal states give equal sections,
+so their hash is the digest.
+
+Until a version is in force, no snapshot stores what it adds, although a new release may already set
+that, for example while it replays old commands. So nodes differ in those fields, and each resets
+them before `upgrade` runs. The state is then that of a node that has just restored a snapshot.
+"""
 
 import hashlib
+from collections import deque
 from collections.abc import Iterator
+from typing import Any
 
-from quorate.classes.calls import QueryCall
+from quorate.classes.context import Circumstances, TimerTable
+from quorate.classes.definition import Arguments, ClassDefinition
 from quorate.classes.dismantling import dismantle
-from quorate.classes.executor import Executor
-from quorate.classes.host import ClassHost
-from quorate.classes.replicated import Replicated
-from quorate.classes.replies import DROPPED_REPLY
-from quorate.classes.snapshots import declaration_in, sections_of
-from quorate.classes.values.stream import PieceReader
-from quorate.classes.versions.compatibility import check_declaration
-from quorate.classes.versions.raising import raise_version
+from quorate.classes.errors import UnstorableError, VersionNotInForceError
+from quorate.classes.host import ClassHost, Incident, Invocation, QueryCall, decode_call
+from quorate.classes.replicated import ChangeWatch, Replicated, attach
+from quorate.classes.replies import DROPPED_REPLY, is_local, limited, refusal
+from quorate.classes.values.codec import PieceReader
+from quorate.classes.values.records import RecordKind
+from quorate.classes.versions import check_declaration
+from quorate.replica.state_machine import IncompatibleClassError, SnapshotRefusedError
+from quorate.slices import pause_point
+
+TIMERS_PER_ENTRY = 256
+"""How many timers fire with one entry. The leader appends further entries while more are due."""
+
+_HEADER = b"quorate class 1\n"
+"""Begins the first section, in which the declaration in force follows. 1 is the format."""
 
 
 class ClassMachine:
@@ -28,54 +51,195 @@ class ClassMachine:
     stored_reply_bytes = None
 
     def __init__(self, host: ClassHost) -> None:
-        self._definition = host.definition
-        self._executor = Executor(host)
-        self._executor.circumstances.version = host.definition.version
+        self.instance: Replicated = host.definition.cls()
+        self.changes = 0
+        """Grows with each command, timer and upgrade. It is not part of the state."""
+        self._host, self._definition = host, host.definition
+        self._circumstances: Circumstances = self.instance._circumstances  # noqa: SLF001
+        self._circumstances.is_replica = True
         self._declaration = b""
         self._reader: PieceReader | None = None  # while a snapshot is being restored
         self._query_date_ms = 0
+        self._last_mistake = ""
 
-    @property
-    def instance(self) -> Replicated:
-        """The user's object."""
-        return self._executor.instance
+    # ------------------------------------------------------------------ commands and timers
 
-    @property
-    def version(self) -> int:
-        """The version of the class that is in force."""
-        return self._executor.circumstances.version
-
-    @property
-    def changes(self) -> int:
-        """Grows with each command, timer and upgrade that this machine executes."""
-        return self._executor.changes
-
-    # ------------------------------------------------------------------ as a `StateMachine`
+    def enter(self, *, index: int, date_ms: int, level: int) -> None:  # noqa: ARG002
+        """Sets the time and the random numbers of an entry, and runs the timers that are due."""
+        self._circumstances.enter(index=index, date_ms=date_ms)
+        for _ in range(TIMERS_PER_ENTRY):
+            timer = self._circumstances.timers.take_due(date_ms)
+            if timer is None:
+                return
+            _, name, keywords, values = timer
+            self._run_unattended(self._decode("timer", name, Arguments(1, keywords, values)))
 
     def apply(self, command: bytes) -> bytes:
-        return self._executor.apply(command)
+        """Executes a command and returns its reply.
+
+        Raises:
+            Exception: only one that other nodes may not have, so that this node has to stop.
+        """
+        name, arguments = decode_call(command)
+        try:
+            self._circumstances.require_version(name, arguments.since)
+        except VersionNotInForceError as error:
+            return refusal(error)
+        invocation, version = self._decode("command", name, arguments), self._circumstances.version
+        try:
+            reply = self._host.replies.of_result(name, self._run(invocation), version)
+        except BaseException as error:
+            if is_local(error):
+                raise
+            reply = self._host.replies.of_exception(name, error, command, version)
+        self._after_change(name)
+        return limited(name, reply)
+
+    def _decode(self, kind: str, name: str, arguments: Arguments) -> Invocation:
+        """Decodes a call. An error reply would not do: nodes of another release may execute it."""
+        method = self._definition.methods.get(name)
+        if method is None or method.is_command == (kind == "query"):
+            raise IncompatibleClassError(
+                f"the log has the command {name!r}, which {self._definition.name} lacks: start a "
+                "release that has it. Keep old commands, and mark new ones with `since`"
+            )
+        args, kwargs = self._definition.decode(arguments)
+        if not method.accepts(args, kwargs):
+            raise IncompatibleClassError(
+                f"the log has a call of {method.title} that does not fit its parameters: start a "
+                "release that it fits. Keep old parameters, and mark new ones with `since`"
+            )
+        return Invocation(kind, name, args, kwargs)
+
+    def _run(self, invocation: Invocation) -> object:
+        method = getattr(self.instance, invocation.name)
+        if self._host.around is None:
+            return method(*invocation.args, **invocation.kwargs)
+        with self._host.around(self.instance, invocation):
+            return method(*invocation.args, **invocation.kwargs)
+
+    def _run_unattended(self, invocation: Invocation) -> None:
+        self._circumstances.depth += 1  # a query that `upgrade` calls is part of a command
+        try:
+            self._run(invocation)
+        except BaseException as error:
+            if is_local(error):
+                raise
+            self._host.report(Incident(invocation.kind, invocation.name, error))
+        finally:
+            self._circumstances.depth -= 1
+        self._after_change(invocation.name)
+
+    def _after_change(self, name: str) -> None:
+        self.changes += 1
+        runs = self._circumstances.runs[name] = self._circumstances.runs[name] + 1
+        if runs.bit_count() == 1:
+            self._audit(name)
+        pause_point()
+
+    def _audit(self, name: str) -> None:
+        """Looks for wrong values after the 1st, 2nd, 4th... run of a method, if the state is small.
+
+        So a mistake shows when a program is first tried, at almost no cost. It is only reported:
+        nodes count their runs from their own start, so the outcome must not affect the state.
+        """
+        try:
+            if self._definition.encode_if_small(self.instance) is not None:
+                self._definition.check_state(self.instance)
+        except Exception as error:  # noqa: BLE001 - a check runs methods of the user's values
+            self._report_state(name, error)
+
+    def _report_state(self, name: str, error: Exception) -> None:
+        if str(error) != self._last_mistake:
+            self._last_mistake = str(error)
+            self._host.report(Incident("state", name, error))
+
+    # ------------------------------------------------------------------ queries
 
     def query(self, query: QueryCall, /) -> bytes:
-        return self._executor.query(query.data, date_ms=self._query_date_ms)
+        """Answers a query. Any exception goes to the caller, since nothing changes."""
+        circumstances = self._circumstances
+        name, arguments = decode_call(query.data)
+        entry_date_ms = circumstances.date_ms
+        circumstances.date_ms = max(self._query_date_ms, entry_date_ms)
+        try:
+            circumstances.require_version(name, arguments.since)
+            return self._answer(self._decode("query", name, arguments))
+        except VersionNotInForceError as error:
+            return refusal(error)
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - passed on to the caller
+            return self._host.replies.of_exception(name, error, query.data, circumstances.version)
+        finally:
+            circumstances.date_ms = entry_date_ms
+
+    def _answer(self, invocation: Invocation) -> bytes:
+        name = invocation.name
+        runs = self._circumstances.runs[name] = self._circumstances.runs[name] + 1
+        watch = ChangeWatch(self._definition, self.instance) if runs.bit_count() == 1 else None
+        try:
+            result = self._run(invocation)
+            return self._host.replies.of_result(name, result, self._circumstances.version)
+        finally:
+            if watch is not None and (error := watch.error_after(name)):
+                self._report_state(name, error)
+
+    # ------------------------------------------------------------------ snapshots
 
     def snapshot(self) -> Iterator[bytes]:
-        return sections_of(self._executor, self._definition, self._declaration)
+        """Yields the sections, and an empty one between two pieces, at which the node's turn ends.
+
+        Raises:
+            SnapshotRefusedError: a value cannot be stored, or a query has changed the state.
+        """
+        changes = self.changes
+        yield _HEADER + self._declaration
+        try:
+            for number, piece in enumerate(self._pieces()):
+                if number:
+                    yield b""
+                assert self.changes == changes, "entries wait for the end of a snapshot"
+                yield piece
+        except UnstorableError as error:
+            raise SnapshotRefusedError(str(error)) from error
+        except RuntimeError as error:  # from the iterator of a container
+            raise SnapshotRefusedError(
+                f"a query has changed {self._definition.name} ({error})"
+            ) from error
 
     def restore(self, section: bytes) -> None:
         if self._reader is None:
-            self._declaration = declaration_in(section, self._definition)
-            if self._declaration:
-                check_declaration(self._definition, self._declaration)
+            self._restore_header(section)
             self._reader = self._definition.codec.reader()
             return
         self._reader.feed(section)
         if self._reader.is_done:
-            self._executor.restore(self._reader.value)
+            self._replace_state(self._reader.value)
             self._reader = None
 
+    def _restore_header(self, header: bytes) -> None:
+        if not header.startswith(_HEADER):
+            raise IncompatibleClassError(
+                "the snapshot belongs to a key/value server, a `ReplicatedMachine` or a later "
+                f"release of quorate, not to the class {self._definition.name}: give this node a "
+                "directory of its own"
+            )
+        self._declaration = header.removeprefix(_HEADER)
+        if self._declaration:
+            check_declaration(self._definition, self._declaration)
+
+    def _pieces(self) -> Iterator[bytes]:
+        timers = self._circumstances.timers
+        state = self.version, timers.last_id, timers.pending, self.instance
+        return self._definition.codec.pieces(state, version=self.version)
+
+    def _replace_state(self, state: tuple[Any, ...]) -> None:
+        self._circumstances.version, last_id, pending, self.instance = state
+        self._circumstances.timers = TimerTable(last_id, pending)
+        attach(self.instance, self._circumstances)
+
     def dismantle(self) -> Iterator[None]:
-        remains = [self._executor, self._reader]
-        del self._executor, self._reader
+        remains = [self._circumstances, self.instance, self._reader]
+        del self._circumstances, self.instance, self._reader
         return dismantle(remains)
 
     def digest(self) -> bytes:
@@ -84,7 +248,12 @@ class ClassMachine:
             checksum.update(section)
         return checksum.digest()
 
-    # ------------------------------------------------------------------ as a `VersionedMachine`
+    # ------------------------------------------------------------------ versions
+
+    @property
+    def version(self) -> int:
+        """The version of the class that is in force."""
+        return self._circumstances.version
 
     @property
     def declared_version(self) -> int:
@@ -94,22 +263,53 @@ class ClassMachine:
         version = check_declaration(self._definition, declaration)
         if self._declaration:
             assert version > self.version, "a leader has applied all declarations before its own"
-            raise_version(self._executor, self._definition, version)
+            self._raise_version(version)
         else:  # the initial state needs no upgrade
-            self._executor.circumstances.version = version
+            self._circumstances.version = version
         self._declaration = declaration
 
-    # ------------------------------------------------------------------ as a `LeveledMachine`
+    def _raise_version(self, version: int) -> None:
+        """Resets what the versions up to this one add, and runs `upgrade` for each of them."""
+        present = self.version
+        for name, field in self._definition.attributes.items():
+            if field.since > present:
+                assert field.default is not None, "a field with `since` has a default"
+                setattr(self.instance, name, field.default())
+        if _has_later_fields(self._definition, present):
+            self._reload()
+        for step in range(present + 1, version + 1):
+            self._circumstances.version = step
+            self._run_unattended(Invocation("upgrade", "upgrade", (step,), {}))
 
-    def enter(self, *, index: int, date_ms: int, level: int) -> None:  # noqa: ARG002
-        self._executor.enter(index=index, date_ms=date_ms)
-        self._executor.fire_timers()
+    def _reload(self) -> None:
+        """Passes the state through its encoding, since a frozen record in a set cannot be reset.
+
+        The objects are freed before their copies are made, so only the encoding takes extra memory.
+        """
+        pieces: deque[bytes] = deque()
+        try:
+            for piece in self._pieces():
+                pieces.append(piece)
+                pause_point()
+        except UnstorableError:
+            return  # every node has that value, and reports it when it takes a snapshot
+        remains = list(vars(self.instance).values())
+        vars(self.instance).clear()
+        for _ in dismantle(remains):
+            pause_point(may_vary=True)
+        reader = self._definition.codec.reader()
+        while pieces:
+            reader.feed(pieces.popleft())
+            pause_point()
+        self._replace_state(reader.value)
+
+    # ------------------------------------------------------------------ dates
 
     def set_origin(self, date_ms: int) -> None:
         """Does nothing: a class sees only dates."""
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:  # noqa: ARG002
-        self._executor.circumstances.shift_ms = shift_ms
+        self._circumstances.shift_ms = shift_ms
 
     def set_date(self, date_ms: int) -> None:
         self._query_date_ms = date_ms
@@ -119,7 +319,13 @@ class ClassMachine:
 
     @property
     def next_deadline_ms(self) -> int | None:
-        return self._executor.circumstances.timers.next_due_ms
+        return self._circumstances.timers.next_due_ms
 
     def free(self) -> bool:
         return False
+
+
+def _has_later_fields(definition: ClassDefinition, version: int) -> bool:
+    records = [kind for kind in definition.codec.kinds() if isinstance(kind, RecordKind)]
+    fields = (field for kind in records if not kind.is_root for field in kind.fields.values())
+    return any(field.since > version for field in fields)

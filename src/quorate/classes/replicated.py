@@ -1,14 +1,20 @@
-"""The base of a user's replicated class."""
+"""The base of a user's replicated class, and the guards around its marked methods.
+
+A query runs on one node only, so it must not change the state: assignments and commands inside it
+are refused, and a small state is compared before and after it. Without a node, a method gets the
+same copies and checks, so a unit test shows what a node would do.
+"""
 
 import inspect
 import sys
-from collections import deque
+from collections import defaultdict, deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from quorate.classes.context import Circumstances, CommandContext
 from quorate.classes.definition import ClassDefinition
+from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, check_version, mark_of
-from quorate.classes.queries import ChangeWatch, run_query
 
 CHECKED_RUNS = 64
 """A unit test checks the state after this many runs of a method, then at each power of two."""
@@ -114,6 +120,9 @@ class Replicated:
         return _run_in_unit_test(self, circumstances, mark, args, kwargs)
 
 
+# ---------------------------------------------------------------------- running a method
+
+
 def _run(
     instance: Replicated,
     circumstances: Circumstances,
@@ -127,7 +136,7 @@ def _run(
         if mark.is_command or circumstances.depth > 1:  # a command may call a query
             return mark.function(instance, *args, **kwargs)
         circumstances.running_query = mark.function.__name__
-        return run_query(mark.function, instance, args, kwargs)
+        return _run_query(mark.function, instance, args, kwargs)
     finally:
         circumstances.depth -= 1
         circumstances.running_query = outer_query
@@ -154,6 +163,44 @@ def _run_in_unit_test(
         definition.check_state(instance)
     codec = definition.reply_codec
     return codec.decode(codec.encode(result, f"the result of {definition.name}.{name}"))
+
+
+def _run_query(
+    function: Callable[..., object], instance: object, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> object:
+    """Runs a query, and removes the keys that it has added to defaultdicts by reading them."""
+    sizes = [(value, len(value)) for value in vars(instance).values() if type(value) is defaultdict]
+    try:
+        return function(instance, *args, **kwargs)
+    finally:
+        for mapping, size in sizes:
+            while len(mapping) > size:
+                mapping.popitem()
+
+
+class ChangeWatch:
+    """Finds out whether a query changes a small state. Make it just before the query."""
+
+    def __init__(self, definition: ClassDefinition, instance: object) -> None:
+        self._definition, self._instance = definition, instance
+        self._before = self._encode()
+
+    def error_after(self, name: str) -> RuntimeError | None:
+        if self._before is None or self._before == self._encode():
+            return None
+        return RuntimeError(
+            f"the query {self._definition.name}.{name} has changed the state, which makes nodes "
+            "differ: mark it with @command, or change a copy"
+        )
+
+    def _encode(self) -> list[bytes] | None:
+        try:
+            return self._definition.encode_if_small(self._instance)
+        except UnstorableError:  # reported after the command that has stored the value
+            return None
+
+
+# ---------------------------------------------------------------------- reading a class
 
 
 def definition_of(cls: type[Replicated]) -> ClassDefinition:

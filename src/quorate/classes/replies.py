@@ -1,20 +1,29 @@
-"""The reply to a command or query: a result, an exception, or the reason why there is neither."""
+"""The reply to a command or query: a result, an exception, or the reason why there is neither.
 
+A reply is part of the replicated state, and nodes compare their replies. So of an exception it
+holds only what is equal on all nodes, also during an upgrade of the program or of Python: the names
+of the class, the arguments and the attributes. The traceback and the interpreter's own wording stay
+on the node. The caller's node adds them once it has executed the command too.
+
+An error that other nodes may not have (`is_local`) becomes no reply: it stops the node.
+"""
+
+import contextlib
+import dis
+import inspect
+import sys
 import zlib
 from collections import OrderedDict
-from typing import Any
+from traceback import StackSummary, walk_tb
+from types import TracebackType
+from typing import Any, NamedTuple
 
 import msgspec
 
 from quorate.classes.errors import ResultLostError, UnstorableError, VersionNotInForceError
-from quorate.classes.exceptions import (
-    ExceptionOrigin,
-    StoredException,
-    origin_of,
-    rebuild_exception,
-    store_exception,
-)
+from quorate.classes.values.catalog import subclasses
 from quorate.classes.values.codec import ValueCodec
+from quorate.classes.values.kinds import type_name
 from quorate.replica.state_machine import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
@@ -22,11 +31,13 @@ MAX_RESULT_BYTES = 1024 * 1024
 MAX_ORIGINS = 4096
 """For how many of the latest exceptions a node remembers where they were raised."""
 
+MAX_FRAMES = 8
+"""How many of the innermost frames the note of an exception shows."""
+
+
 _RESULT, _EXCEPTION, _LOST, _NOT_IN_FORCE = b"=", b"!", b"?", b"<"  # the first byte of a reply
 
 DROPPED_REPLY = _LOST + b"the command was executed, but its result has been evicted"
-
-_exception_decoder = msgspec.msgpack.Decoder(tuple[str, int, StoredException])
 
 
 class ReplyCodec:
@@ -35,7 +46,7 @@ class ReplyCodec:
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
         self._none = _RESULT + codec.encode(None)  # the most common reply
-        self._origins: OrderedDict[int, ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
+        self._origins: OrderedDict[int, _ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
 
     def of_result(self, name: str, result: object, version: int) -> bytes:
         if result is None:
@@ -47,9 +58,9 @@ class ReplyCodec:
 
     def of_exception(self, name: str, error: BaseException, call: bytes, version: int) -> bytes:
         """Encodes an exception. The checksum of the call keeps apart the origins of equal ones."""
-        stored = store_exception(error, self._codec, version)
+        stored = _store_exception(error, self._codec, version)
         reply = _EXCEPTION + msgspec.msgpack.encode((name, zlib.crc32(call), stored))
-        self._origins[hash(reply)] = origin_of(error)
+        self._origins[hash(reply)] = _origin_of(error)
         self._origins.move_to_end(hash(reply))
         if len(self._origins) > MAX_ORIGINS:
             self._origins.popitem(last=False)
@@ -79,7 +90,7 @@ class ReplyCodec:
     def _rebuild(self, reply: bytes) -> Exception:
         name, _, stored = _exception_decoder.decode(reply[1:])
         origin = self._origins.get(hash(reply))
-        error = rebuild_exception(stored, origin, self._codec)
+        error = _rebuild_exception(stored, origin, self._codec)
         note = origin.note() if origin and origin.frames else f"Raised in {name}()."
         vars(error).setdefault("__notes__", []).append(note)  # `add_note` fails if it is frozen
         return error
@@ -97,3 +108,173 @@ def limited(name: str, reply: bytes) -> bytes:
     outcome = "result" if reply[:1] == _RESULT else "exception"
     text = f"{name} was executed, but its {outcome} has more than {MAX_RESULT_BYTES} bytes"
     return _LOST + f"{text}: fetch large results with a query".encode()
+
+
+# ---------------------------------------------------------------------- errors that stop the node
+
+_LOCAL_ERRORS = (MemoryError, RecursionError, ImportError, SystemError)
+_RAISE = dis.opmap["RAISE_VARARGS"]
+
+
+def is_local(error: BaseException) -> bool:
+    """Whether other nodes may not have got this error, so that this node has to stop.
+
+    An OSError comes from the system if it has a number, unless the program has made it up, as in
+    `raise FileNotFoundError(ENOENT, "no such job")` or `raise PermissionError(user, job)`.
+    """
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(is_local, error.exceptions))
+    if isinstance(error, OSError):
+        return isinstance(error.errno, int) and not _is_made_up(error)
+    return isinstance(error, _LOCAL_ERRORS) or not isinstance(error, Exception | SystemExit)
+
+
+def _is_made_up(error: OSError) -> bool:
+    """Whether the program has raised it, and not to pass on an error of the system."""
+    last = _innermost(error)
+    if last is None:  # a member of a group that was never raised by itself
+        return True
+    package = last.tb_frame.f_globals.get("__name__", "").partition(".")[0]
+    if package in sys.stdlib_module_names or not _is_raise_statement(last):
+        return False
+    return error.__context__ is None or not is_local(error.__context__)
+
+
+def _innermost(error: BaseException) -> TracebackType | None:
+    last = error.__traceback__
+    while last is not None and last.tb_next is not None:
+        last = last.tb_next
+    return last
+
+
+def _is_raise_statement(place: TracebackType) -> bool:
+    return place.tb_frame.f_code.co_code[place.tb_lasti] == _RAISE
+
+
+# ---------------------------------------------------------------------- exceptions for the caller
+
+_ARGS = vars(BaseException)["args"]  # a subclass may have a field or property of this name
+
+
+class _StoredException(NamedTuple):
+    """The part of an exception that is equal on all nodes. Each value is encoded by itself."""
+
+    classes: list[str]
+    """The names of its class and of the bases."""
+    args: list[bytes]
+    attributes: dict[str, bytes]
+    members: "list[_StoredException]"
+    """The exceptions of an `ExceptionGroup`."""
+
+
+_exception_decoder = msgspec.msgpack.Decoder(tuple[str, int, _StoredException])
+
+
+class _ExceptionOrigin(NamedTuple):
+    """The part of an exception that stays on the node."""
+
+    cls: type[BaseException]
+    wording: str | None
+    """The text, if the interpreter or a library in C has chosen it."""
+    frames: list[tuple[str, int, str, None]]
+    """The file, line and function of the innermost frames."""
+
+    def note(self) -> str:
+        lines = "".join(StackSummary.from_list(self.frames).format())
+        return f"Raised on the replicated object:\n{lines.rstrip()}"
+
+
+def _origin_of(error: BaseException) -> _ExceptionOrigin:
+    frames = [
+        (frame.f_code.co_filename, line, frame.f_code.co_name, None)
+        for frame, line in walk_tb(error.__traceback__)
+        if not frame.f_globals.get("__name__", "").startswith("quorate.classes.")
+    ]
+    wording = _ARGS.__get__(error)[0] if _has_python_wording(error) else None
+    return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:])
+
+
+def _has_python_wording(error: BaseException) -> bool:
+    """Whether the only argument is a text that no `raise` statement has chosen."""
+    if isinstance(error, KeyError):  # its argument is the key
+        return False
+    last, types = _innermost(error), [type(argument) for argument in _ARGS.__get__(error)]
+    return last is not None and types == [str] and not _is_raise_statement(last)
+
+
+def _store_exception(error: BaseException, codec: ValueCodec, version: int) -> _StoredException:
+    """Encodes an exception. A value that cannot be stored is replaced by the name of its type."""
+
+    def encode(value: object) -> bytes:
+        try:
+            return codec.encode(value, version=version)
+        except UnstorableError:
+            return codec.encode(f"<{type_name(type(value))}, which cannot be stored>")
+
+    args, members = _ARGS.__get__(error), []
+    if isinstance(error, BaseExceptionGroup):
+        args = (error.message,)
+        members = [_store_exception(member, codec, version) for member in error.exceptions]
+    elif _has_python_wording(error):
+        args = ()
+    attributes = {name: encode(value) for name, value in sorted(_attributes(error).items())}
+    return _StoredException(_names(type(error)), list(map(encode, args)), attributes, members)
+
+
+def _attributes(error: BaseException) -> dict[str, Any]:
+    slots = [
+        name
+        for cls in type(error).__mro__
+        if cls.__module__ != "builtins"
+        for name, member in vars(cls).items()
+        if inspect.ismemberdescriptor(member) and hasattr(error, name)
+    ]
+    if isinstance(error, OSError):  # `args` lacks these
+        slots += [name for name in ("filename", "filename2") if getattr(error, name) is not None]
+    return vars(error) | {name: getattr(error, name) for name in slots}
+
+
+def _names(cls: type) -> list[str]:
+    return [type_name(base) for base in cls.__mro__ if issubclass(base, Exception)]
+
+
+def _rebuild_exception(
+    stored: _StoredException, origin: _ExceptionOrigin | None, codec: ValueCodec
+) -> Exception:
+    """Makes the exception without its `__init__`, whose parameters need not be its `args`.
+
+    `origin` is None if the node has got the reply with a snapshot, or has evicted the origin.
+    """
+    args = [codec.decode(argument) for argument in stored.args]
+    if stored.members:
+        args.append([_rebuild_exception(member, None, codec) for member in stored.members])
+    if not stored.classes:  # it must not end the caller's thread
+        return RuntimeError("a replicated method has called sys.exit()", *args)
+    if origin is not None and origin.wording is not None:
+        args = [origin.wording]
+    cls = _find_class(stored.classes) if origin is None else origin.cls
+    built_in: Any = cls
+    while built_in.__module__ != "builtins":
+        built_in = built_in.__base__  # of several bases, the one that gives the layout
+    try:
+        error = built_in.__new__(cls, *args)
+    except TypeError:  # only its extension module can make it, as with pydantic's errors
+        args = [type_name(cls), *args]
+        error = built_in(*args)
+    with contextlib.suppress(TypeError):  # the user's class may have replaced `args`
+        built_in.__init__(error, *args)  # sets such fields as `UnicodeError.reason`
+    _ARGS.__set__(error, tuple(args))
+    for name, value in stored.attributes.items():
+        object.__setattr__(error, name, codec.decode(value))
+    assert isinstance(error, Exception)
+    return error
+
+
+def _find_class(names: list[str]) -> type[BaseException]:
+    """Returns the loaded class with these names, or else the nearest base that is loaded."""
+    loaded = [Exception, *subclasses(Exception)]
+    for start, name in enumerate(names):
+        for cls in reversed(loaded):
+            if type_name(cls) == name and _names(cls) == names[start:]:
+                return cls
+    return Exception

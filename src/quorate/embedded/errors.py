@@ -35,10 +35,8 @@ def error_of(call: LocalCall, name: str, reason: str, *, is_stopped: bool) -> Ex
     """Returns the exception for a call that was not answered.
 
     Args:
-        call: the call.
         name: what the message calls it.
         reason: why it has ended.
-        is_stopped: whether the node has stopped.
     """
     kind: type[Exception]
     if call.lacks_version:

@@ -1,40 +1,289 @@
-"""The calls and events of a node, for threads."""
+"""The calls and events of a node, for asyncio and for threads.
 
+A handle is a node with one timeout. It encodes a call in the caller's thread, passes it to the
+link, and turns the reply into a result. A call that times out or is interrupted is withdrawn, so
+that the error can say whether it was sent. Real and simulated nodes share `AsyncNodeHandle`.
+"""
+
+import asyncio
 import inspect
+import math
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Concatenate, Final
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, TypeVar
 
-from quorate.client.core.errors import ClerkError
-from quorate.embedded.async_handle import AsyncNodeHandle
-from quorate.embedded.base_handle import (
-    BaseNodeHandle,
-    ClassT_co,
-    Parameters,
-    ResultT,
-    check_timeout,
-)
-from quorate.embedded.class_calls import ClassCalls
+from quorate.classes.host import ClassHost, CommandCall
+from quorate.classes.replicated import Replicated
+from quorate.client.core.errors import ClerkError, CommandError, UnavailableError
 from quorate.embedded.errors import describe_outcome, error_of
-from quorate.embedded.events import EventListener, logging_exceptions
-from quorate.embedded.link import NodeLink
-from quorate.embedded.node_thread import NodeThread
+from quorate.embedded.link import MAX_LEADER_EVENTS, EventListener, NodeLink, logging_exceptions
 from quorate.embedded.services import EmptyQuery
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import monotonic_us
 
+if TYPE_CHECKING:  # a simulated node needs nothing of a server
+    from quorate.embedded.node_thread import NodeThread
+
+ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
+ResultT = TypeVar("ResultT")
+Parameters = ParamSpec("Parameters")
+
 WITHDRAWAL_WAIT_S: Final = 0.2
 """How long a call that has timed out waits to hear whether it was sent. The node may be busy."""
+
+
+class ClassCalls:
+    """Prepares the calls of one class. Any thread may use it."""
+
+    def __init__(self, host: ClassHost, *, max_command_bytes: int) -> None:
+        self._host = host
+        self._max_command_bytes = max_command_bytes
+
+    def prepare(
+        self, method: Callable[..., object], args: tuple[object, ...], kwargs: dict[str, object]
+    ) -> tuple[LocalCall, str]:
+        """Checks and encodes a call.
+
+        Returns:
+            The call, and its name in errors, such as `Bank.transfer`.
+
+        Raises:
+            TypeError: it is no command or query of the class, or the arguments do not fit.
+            CommandError: the arguments of a command are too large.
+        """
+        encoded = self._host.prepare(method, args, kwargs)
+        name = f"{self._host.definition.name}.{encoded.name}"
+        if not isinstance(encoded, CommandCall):
+            return LocalCall(query=encoded), name
+        if len(encoded.data) > self._max_command_bytes:
+            raise CommandError(
+                f"{name} was not executed: its arguments take {len(encoded.data):,} bytes, and the "
+                f"limit is {self._max_command_bytes:,}. Pass the data in several calls, or raise "
+                "`max_value_bytes` in the node's settings"
+            )
+        return LocalCall(command=encoded.data, since=encoded.since), name
+
+    def needs_own_run(self, call: LocalCall) -> bool:
+        """Whether the reply is an exception of a command that this node has yet to execute.
+
+        The leader's reply lacks the traceback and Python's own wording, which this node adds from
+        its own run. Once a later query is answered, the node has executed the command.
+        """
+        return self._host.replies.lacks_origin(call.result)
+
+    def result_of(self, call: LocalCall) -> Any:  # noqa: ANN401 - typed by the handle
+        """Returns the result of an answered call, or raises the exception of its method."""
+        return self._host.result_of(call.result)
+
+
+def _check_timeout(seconds: float | None) -> float | None:
+    if seconds is not None and not seconds > 0:  # also NaN
+        raise ValueError(f"a timeout is a positive number of seconds, or None; got {seconds!r}")
+    return None if seconds == math.inf else seconds
+
+
+class BaseNodeHandle(Generic[ClassT_co]):
+    """What `NodeHandle` and `AsyncNodeHandle` share: everything that does not wait."""
+
+    def __init__(self, link: NodeLink, calls: ClassCalls, timeout_s: float | None = None) -> None:
+        self._link = link
+        self._calls = calls
+        self._timeout_s = timeout_s
+
+    @property
+    def leader(self) -> int | None:
+        """The id of the node that leads, as far as this node knows."""
+        return self._link.leader
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node leads, as far as it knows. For a short time two nodes may think so."""
+        return self._link.leader == self._link.node_id
+
+    def on_leader(self, callback: Callable[[int | None], object]) -> Callable[[], None]:
+        """Calls back with the leader's id, or None, at each change, and now if there is a leader.
+
+        The callback may call the node, and its exceptions are logged. An `EmbeddedNode` runs it in
+        a thread of its own, where it may block. On an event loop it may be a coroutine function.
+
+        Returns:
+            A function that removes the callback.
+        """
+        return self._listen(self._link.listen_to_leader, callback, backlog=MAX_LEADER_EVENTS).remove
+
+    def on_change(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Calls back after the state has changed; once for all changes during the last callback.
+
+        The callback may call the node, and its exceptions are logged. An `EmbeddedNode` runs it in
+        a thread of its own, where it may block. On an event loop it may be a coroutine function.
+
+        Returns:
+            A function that removes the callback.
+        """
+        return self._listen(self._link.listen_to_changes, callback, backlog=1).remove
+
+    def _listen(
+        self, add: Callable[[EventListener], None], callback: Callable[..., object], *, backlog: int
+    ) -> EventListener:
+        """Makes a listener for a callback, and passes it to `add` on the node's event loop."""
+        raise NotImplementedError
+
+
+# ---------------------------------------------------------------------- for asyncio
+
+
+class AsyncCaller(Protocol[ClassT_co]):
+    """What client code needs of a node. Such code runs on real nodes and in the simulator.
+
+    `AsyncEmbeddedNode` has the documentation of the methods.
+    """
+
+    async def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result."""
+        ...
+
+    async def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query after each change of the state, and returns its first true result."""
+        ...
+
+    def with_timeout(self, seconds: float | None) -> "AsyncCaller[ClassT_co]":
+        """Returns a caller on the same node, with this timeout for each call."""
+        ...
+
+
+class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
+    """The calls and events of an `AsyncEmbeddedNode`, with one timeout; only for its loop."""
+
+    def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
+        """Returns a handle on the same node, with this timeout for each call and wait."""
+        return AsyncNodeHandle(self._link, self._calls, _check_timeout(seconds))
+
+    async def call(
+        self,
+        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Runs a command or a query of the class, and returns its result or raises its exception.
+
+        The call waits for a leader, and is repeated until its outcome is known. A command takes
+        effect once. Calls on one node take effect in the order in which they began.
+
+        If the call is cancelled, a note on the `CancelledError` says what became of it.
+
+        Raises:
+            TypeError: the arguments do not fit the method's annotations.
+            NotExecutedError: the call had no effect and never will. It has timed out or is too
+                large, or the node does not run (`NodeStoppedError`).
+            OutcomeUnknownError: the command was sent, and then timed out or its node stopped. It
+                takes effect at most once.
+        """
+        call, name = self._calls.prepare(method, args, kwargs)
+        deadline = self._deadline()
+        await self._link.run(call, name, deadline=deadline)
+        if self._calls.needs_own_run(call):
+            with suppress(ClerkError):  # the outcome is known without it
+                asked = LocalCall(query=EmptyQuery())
+                await self._link.run(asked, f"the traceback of {name}", deadline=deadline)
+        result: ResultT = self._calls.result_of(call)
+        return result
+
+    def _deadline(self) -> float | None:
+        if self._timeout_s is None:
+            return None
+        return asyncio.get_running_loop().time() + self._timeout_s
+
+    async def wait_until(
+        self,
+        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        /,
+        *args: Parameters.args,
+        **kwargs: Parameters.kwargs,
+    ) -> ResultT:
+        """Repeats a query after each change of the state, and returns its first true result.
+
+        It may miss a state that lasts only briefly. Time alone changes no state; a timer does.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        link, deadline = self._link, self._deadline()
+        first, name = self._calls.prepare(query, args, kwargs)
+        if first.command is not None:
+            raise TypeError(f"wait_until needs a query, and {name} is a command")
+        link.watch_changes()
+        while True:
+            seen = link.changes, link.leader  # a node that was removed sees no more changes
+            call = LocalCall(query=first.query)
+            await link.run(call, name, deadline=deadline)
+            result: ResultT = self._calls.result_of(call)
+            if result:
+                return result
+            while (link.changes, link.leader) == seen:
+                if not await self._next_event(deadline):
+                    raise UnavailableError(f"{name} did not become true in time")
+
+    async def wait_for_leader(self) -> int:
+        """Waits until this node knows a leader, and returns its id.
+
+        Raises:
+            UnavailableError: the wait has timed out.
+            NodeStoppedError: the node does not run.
+        """
+        link, deadline = self._link, self._deadline()
+        while link.leader is None:
+            if not await self._next_event(deadline):
+                raise UnavailableError(f"the wait for a leader {link.describe_timeout()}")
+        return link.leader
+
+    async def _next_event(self, deadline: float | None) -> bool:
+        """Waits for the node's next event; returns False at the deadline."""
+        if not self._link.is_open:
+            raise self._link.stopped_error()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await self._link.next_event()
+        except TimeoutError:
+            return False
+        return True
+
+    def _listen(
+        self, add: Callable[[EventListener], None], callback: Callable[..., object], *, backlog: int
+    ) -> EventListener:
+        listener = EventListener(callback, backlog=backlog)
+        add(listener)
+        return listener
+
+
+# ---------------------------------------------------------------------- for threads
 
 
 class NodeHandle(BaseNodeHandle[ClassT_co]):
     """The calls and events of an `EmbeddedNode`, with one timeout. Any thread may use it."""
 
     def __init__(
-        self, link: NodeLink, calls: ClassCalls, thread: NodeThread, timeout_s: float | None = None
+        self,
+        link: NodeLink,
+        calls: ClassCalls,
+        thread: "NodeThread",
+        timeout_s: float | None = None,
     ) -> None:
         super().__init__(link, calls, timeout_s)
         self._thread = thread
@@ -42,9 +291,7 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
 
     def with_timeout(self, seconds: float | None) -> "NodeHandle[ClassT_co]":
         """Returns a handle on the same node, with this timeout for each call and wait."""
-        return NodeHandle(self._link, self._calls, self._thread, check_timeout(seconds))
-
-    # ------------------------------------------------------------------ calls
+        return NodeHandle(self._link, self._calls, self._thread, _check_timeout(seconds))
 
     def call(
         self,
@@ -116,8 +363,6 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
             withdrawn.wait(WITHDRAWAL_WAIT_S)
         return reason
 
-    # ------------------------------------------------------------------ waiting
-
     def wait_until(
         self,
         query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
@@ -143,8 +388,6 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
             NodeStoppedError: the node does not run.
         """
         return self._thread.run(self._on_loop.wait_for_leader)
-
-    # ------------------------------------------------------------------ events
 
     def _listen(
         self, add: Callable[[EventListener], None], callback: Callable[..., object], *, backlog: int

@@ -2,26 +2,87 @@
 
 It needs only a running event loop and a `Node`, so the simulator uses it too. It outlasts the node,
 which is replaced when it is healed or rejoins its cluster.
+
+Callbacks run outside the node's turn, each in a task of its own. The reason why calls wait is
+logged while they do, and is part of the error when one times out.
 """
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Callable
+import contextlib
+import inspect
+import logging
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
-from quorate.embedded.events import EventListener
-from quorate.embedded.waiting import WaitLog, why_calls_wait
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.calls import LocalCalls
 from quorate.node.node import Node
 
-if TYPE_CHECKING:
-    from quorate.classes.machine import ClassMachine
-
 MAX_LEADER_EVENTS: Final = 64
 """How many changes of the leader wait for a callback that is still running."""
+
+CHECK_PERIOD_S: Final = 2.0
+"""A call that is found waiting in two checks in a row is logged."""
+
+CHECKS_PER_LINE: Final = 15
+"""While calls keep waiting, the line is repeated after this many checks."""
+
+_log = logging.getLogger("quorate")
+
+
+@contextlib.contextmanager
+def logging_exceptions() -> Iterator[None]:
+    """Logs the exception of a callback, and goes on."""
+    try:
+        yield
+    except Exception:  # noqa: BLE001 - logged
+        _log.exception("a callback has raised an exception; it still gets further events")
+
+
+class EventListener:
+    """One callback. It gets its events in order, and never runs twice at the same time.
+
+    Args:
+        callback: a function; if it returns an awaitable, that is awaited.
+        backlog: how many events wait while it runs. Beyond that, the oldest is dropped.
+    """
+
+    def __init__(self, callback: Callable[..., object], *, backlog: int) -> None:
+        self.is_removed = False
+        self._callback = callback
+        self._events: deque[tuple[object, ...]] = deque(maxlen=backlog)
+        self._task: asyncio.Task[None] | None = None
+
+    def notify(self, *arguments: object) -> None:
+        """Has the callback run soon, with these arguments."""
+        self._events.append(arguments)
+        if self._task is None or self._task.done():
+            self._task = asyncio.get_running_loop().create_task(self._deliver())
+
+    def remove(self) -> None:
+        """Delivers no more events. Any thread may call it."""
+        self.is_removed = True
+
+    def cancel(self) -> None:
+        """Drops the waiting events, and cancels the callback unless it is the caller."""
+        self._events.clear()
+        if self._task is not None and self._task is not asyncio.current_task():
+            self._task.cancel()
+
+    async def _deliver(self) -> None:
+        await asyncio.sleep(0)  # a loop with eager tasks would run the callback within the turn
+        while self._events and not self.is_removed:
+            with logging_exceptions():
+                result = self._callback(*self._events.popleft())
+                if inspect.isawaitable(result):
+                    await result
+
+
+if TYPE_CHECKING:
+    from quorate.classes.machine import ClassMachine
 
 
 class _Attached:
@@ -33,28 +94,25 @@ class _Attached:
         self.loop = asyncio.get_running_loop()
         self.calls: LocalCalls = node.local
         self.request_turn = request_turn
-        self.wait_log = WaitLog(node)
+        self.wait_log = _WaitLog(node)
 
 
 class NodeLink:
     """The program's end of one node. Use it on the node's loop; any thread may read attributes.
 
     Whatever runs the node calls `open`, `attach`, `after_turn`, `detach` and `close`.
-
-    Attributes:
-        node_id: the id of the node.
-        leader: the id of the leader; None if the node knows none, or does not run.
-        changes: grows with each change of the state, once `watch_changes` was called.
-        is_open: whether calls are accepted.
-        failure: the error that has stopped the node.
     """
 
     def __init__(self, node_id: int) -> None:
         self.node_id = node_id
         self.leader: int | None = None
+        """The id of the leader; None if the node knows none, or does not run."""
         self.changes = 0
+        """Grows with each change of the state, once `watch_changes` was called."""
         self.is_open = False
+        """Whether calls are accepted."""
         self.failure: BaseException | None = None
+        """The error that has stopped the node."""
         self._why_closed = "is not running: use it within `with` or `async with`"
         self._attached: _Attached | None = None
         self._held: OrderedDict[LocalCall, None] = OrderedDict()  # while no node is attached
@@ -135,7 +193,7 @@ class NodeLink:
         if self._attached is None:
             return f"timed out, because node {self.node_id} is waiting to join its cluster"
         if self._reason is None:  # thousands of calls may time out together
-            self._reason = why_calls_wait(self._attached.node)
+            self._reason = _why_calls_wait(self._attached.node)
         return f"timed out, because {self._reason}"
 
     def error_of(self, call: LocalCall, name: str) -> Exception:
@@ -308,3 +366,52 @@ def _complete(ended: "asyncio.Future[None]") -> None:
 
 def _still_listening(listeners: list[EventListener]) -> list[EventListener]:
     return [listener for listener in listeners if not listener.is_removed]
+
+
+# ---------------------------------------------------------------------- why calls wait
+
+
+def _why_calls_wait(node: Node) -> str:
+    """Names the most likely reason why a node answers no calls."""
+    status = node.status()
+    if status.snapshot_receiving is not None or status.snapshot_restoring is not None:
+        return f"node {status.id} is loading a snapshot"
+    unreachable = "".join(
+        f"; no connection to node {link.to}" + (link.trouble and f" ({link.trouble})")
+        for link in status.links
+        if not link.is_up
+    )
+    if status.leader is None:
+        return (
+            f"node {status.id} knows no leader, for which a majority of the members has to run and "
+            f"to reach each other{unreachable}"
+        )
+    if behind := status.commit_index - status.last_applied:
+        return f"node {status.id} has {behind} more entries to apply"
+    return f"node {status.id} waits for its leader, node {status.leader}{unreachable}"
+
+
+class _WaitLog:
+    """Logs when the calls of a node stop making progress, and when they go on."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._oldest: int | None = None
+        self._stalled_checks = 0
+        self._timer = asyncio.get_running_loop().call_later(CHECK_PERIOD_S, self._check)
+
+    def close(self) -> None:
+        """Ends the checks."""
+        self._timer.cancel()
+
+    def _check(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(CHECK_PERIOD_S, self._check)
+        assert self._node.local is not None
+        before, self._oldest = self._oldest, self._node.local.oldest_number
+        if before is not None and before == self._oldest:
+            if self._stalled_checks % CHECKS_PER_LINE == 0:
+                _log.warning("calls are waiting: %s", _why_calls_wait(self._node))
+            self._stalled_checks += 1
+        elif self._stalled_checks:
+            self._stalled_checks = 0
+            _log.info("calls on node %d no longer wait", self._node.raft.me)

@@ -20,8 +20,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
 
-import uvloop
-
 from quorate.embedded.link import NodeLink
 from quorate.server.batching import FEW_CLIENTS
 
@@ -55,6 +53,8 @@ class NodeThread:
         """Starts the thread. It is a daemon, so that it does not keep the program alive."""
         if self._loop is not None:
             raise RuntimeError(f"node {self._link.node_id} has been started already")
+        import uvloop  # noqa: PLC0415 - an `AsyncEmbeddedNode` does not need it
+
         loop = uvloop.new_event_loop()
         name = f"quorate node {self._link.node_id}"
         self._thread = threading.Thread(target=self._serve, args=(loop,), name=name, daemon=True)
@@ -103,7 +103,7 @@ class NodeThread:
             job()
 
     def release(self, caller: "threading.Lock") -> None:
-        """Has a thread that waits for its result woken, and expects its next call; for the loop."""
+        """Wakes a caller now or soon, and expects its next call. Only the loop may call it."""
         self._released += 1
         if self._released <= FEW_CLIENTS:
             caller.release()

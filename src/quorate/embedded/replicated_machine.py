@@ -6,8 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Generic, Self, TypeVar, Unpack
 
 from quorate.client.core.errors import ClerkError
-from quorate.embedded.options import AdminOptions
-from quorate.embedded.runner import NodeRunner
+from quorate.embedded.runner import AdminOptions, NodeRunner
 from quorate.embedded.services import QueryFailure, as_bytes, machine_service
 from quorate.node.local.call import LocalCall
 from quorate.node.settings import NodeSettings

@@ -3,11 +3,11 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from typing import TypedDict
 
-from quorate.embedded import forks
 from quorate.embedded.link import NodeLink
-from quorate.embedded.pauses import PauseWatch
+from quorate.embedded.process import PauseWatch, disowned_in_children, release_descriptors
 from quorate.node.service import Service
 from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.replica.state_machine import ApplyError
@@ -19,13 +19,17 @@ from quorate.server.life.running_node import RunningNode
 _log = logging.getLogger("quorate")
 
 
-class NodeRunner:
-    """Starts and stops one node. It can be started again after it has stopped.
+class AdminOptions(TypedDict, total=False):
+    """The port for operators, and the way into a running cluster."""
 
-    Attributes:
-        config: the node's addresses and settings.
-        link: takes the calls of the program.
-    """
+    admin: str | None
+    join: Sequence[str]
+    admin_password: str | None
+    insecure: bool
+
+
+class NodeRunner:
+    """Starts and stops one node. It can be started again after it has stopped."""
 
     def __init__(self, config: ServerConfig, service: Service) -> None:
         self.config = config
@@ -81,7 +85,7 @@ class NodeRunner:
     async def _run(self, life: LifeCycle) -> None:
         failure: BaseException | None = None
         try:
-            with forks.disowned_in_children(self._disown):
+            with disowned_in_children(self._disown):
                 await life.run()
         except Exception as error:  # noqa: BLE001 - every call reports it
             if life.opened.is_set():  # else `start` raises it
@@ -96,7 +100,7 @@ class NodeRunner:
         node, self._running = self.link.node, None
         self.link.disown()
         info = NodeInfo() if node is None else node.overview.info
-        forks.release_descriptors(self.config.data_dir, (*info.peer_sockets, *info.client_sockets))
+        release_descriptors(self.config.data_dir, (*info.peer_sockets, *info.client_sockets))
 
     @contextlib.contextmanager
     def attached(self, running: RunningNode) -> Iterator[None]:

@@ -6,10 +6,9 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from quorate.classes.calls import QueryCall
-from quorate.classes.host import ClassHost, Incident
+from quorate.classes.host import ClassHost, Incident, QueryCall
 from quorate.classes.machine import ClassMachine
-from quorate.classes.versions.compatibility import own_version
+from quorate.classes.versions import own_version
 from quorate.kv.data.events.stream import KeyInterest
 from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.data.settings import DEFAULT_SETTINGS

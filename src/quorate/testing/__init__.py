@@ -26,8 +26,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from quorate.testing.classes.clients import SimulatedNode
     from quorate.testing.classes.simulation import Simulation, SimulationError, SimulationSummary
-    from quorate.testing.temporary.cluster import TemporaryCluster
-    from quorate.testing.temporary.node import TemporaryNode
+    from quorate.testing.temporary.cluster import TemporaryCluster, TemporaryNode
     from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 __all__ = [
@@ -47,7 +46,7 @@ _HOMES = {
     "SimulationError": "quorate.testing.classes.simulation",
     "SimulationSummary": "quorate.testing.classes.simulation",
     "TemporaryCluster": "quorate.testing.temporary.cluster",
-    "TemporaryNode": "quorate.testing.temporary.node",
+    "TemporaryNode": "quorate.testing.temporary.cluster",
 }
 """A name is imported at its first use, because every run of pytest imports this module."""
 

@@ -24,14 +24,10 @@ _MAX_CHUNKS = 64
 
 
 class ProxyTable(msgspec.Struct, frozen=True):
-    """Tells each server where its proxies listen.
-
-    Attributes:
-        proxies: by the id of the connecting node and the peer address that it wants to reach, the
-            address of the proxy.
-    """
+    """Tells each server where its proxies listen."""
 
     proxies: dict[NodeId, dict[str, str]]
+    """The address of each proxy, by connecting node and by the peer address that it wants."""
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -50,21 +46,15 @@ class ProxyTable(msgspec.Struct, frozen=True):
 
 
 class Proxy:
-    """Carries the connections from one server to another.
-
-    Args:
-        target: the address of the other server, `HOST:PORT`.
-
-    Attributes:
-        address: where the proxy listens, once it is open.
-        delay_s: how much later all data arrives.
-        bytes_per_s: the bandwidth; None for no limit.
-    """
+    """Carries the connections from one server to the `HOST:PORT` of another."""
 
     def __init__(self, target: str) -> None:
         self.delay_s = 0.0
+        """How much later all data arrives."""
         self.bytes_per_s: float | None = None
+        """The bandwidth; None for no limit."""
         self.address = ""
+        """Where the proxy listens, once it is open."""
         self._target = target
         self._unblocked = asyncio.Event()
         self._unblocked.set()

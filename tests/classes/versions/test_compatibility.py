@@ -7,7 +7,7 @@ import pytest
 from tests.classes.versions.releases import first_release, second_release
 
 from quorate.classes.replicated import definition_of
-from quorate.classes.versions.compatibility import check_declaration, own_version
+from quorate.classes.versions import check_declaration, own_version
 from quorate.replica.state_machine import IncompatibleClassError
 
 SOURCE = """

@@ -13,12 +13,10 @@ from click.testing import CliRunner
 
 from quorate.testing.checker import Kind, Operation
 from quorate.testing.lab.command import lab, print_failure, print_summary, print_verdict
-from quorate.testing.lab.environment.edition import Edition
-from quorate.testing.lab.jobs import Job, run_one_after_another
-from quorate.testing.lab.judgement import Judgement
+from quorate.testing.lab.environment.world import Edition
+from quorate.testing.lab.jobs import Job, Record, run_one_after_another
 from quorate.testing.lab.kv.clients import ClientHistory
-from quorate.testing.lab.record import Record
-from quorate.testing.lab.runner import ClockKind, LabOutcome, UnjudgedRun
+from quorate.testing.lab.runner import ClockKind, Judgement, LabOutcome, UnjudgedRun
 from quorate.testing.lab.suite import SCENARIOS, VARIANTS
 
 BACKUP = Job(

@@ -19,17 +19,14 @@ The way is computed only for an error.
 
 
 class Annotation:
-    """Accepts the instances of some classes, whatever they contain.
-
-    Attributes:
-        text: the annotation as a user would write it. Releases compare it, so options are sorted:
-            the caches of `typing` may return an equal annotation with another order.
-        atoms: the types of atoms that need no further check.
-    """
+    """Accepts the instances of some classes, whatever they contain."""
 
     def __init__(self, text: str, *classes: type) -> None:
         self.text = text
+        """The annotation as a user would write it. Releases compare it, so options are sorted: the
+        caches of `typing` may return an equal annotation with another order."""
         self.atoms = frozenset(atom for atom in ATOMS if issubclass(atom, classes))
+        """The types of atoms that need no further check."""
         self._classes = classes
 
     def accepts(self, value: object) -> bool:

@@ -1,12 +1,35 @@
-"""Encodes and decodes values with the types of one catalog."""
+"""Encodes values as a stream of tokens, which is cut into pieces anywhere between two tokens.
 
+A piece is a MessagePack array of tokens. A token is an atom, or an array:
+
+| token | meaning |
+|---|---|
+| `[shape, atom, ...]` | a whole value whose parts are these atoms |
+| `[OPEN, shape]` | begins a value; its parts follow |
+| `[CLOSE]` | ends the value that was begun last |
+| `[SHAPE, name, ...]` | gives the next number to a shape |
+| `[AGAIN, number]` | the mutable value that was begun as this number, counted from 0 |
+
+`AGAIN` keeps shared objects shared, and allows cycles. Writer and reader have their own stacks, so
+neither the depth of a value nor the size of a container limits how small a piece can be.
+
+Equal values give equal pieces in every process, provided that they share the same objects.
+"""
+
+import heapq
 import sys
-from collections.abc import Iterator
+from array import array
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import islice
+from operator import length_hint
 from typing import Any
 
+import msgspec
+
+from quorate.classes.errors import UnstorableError
 from quorate.classes.values.catalog import TypeCatalog
-from quorate.classes.values.kinds import ATOMS, ValueKind
-from quorate.classes.values.stream import PieceReader, PieceWriter, pack, unpack
+from quorate.classes.values.kinds import ATOMS, LONG_ATOM, Recipe, ValueKind, ValueShape, type_name
+from quorate.replica.state_machine import SECTION_BYTES
 
 ANY_VERSION = sys.maxsize
 
@@ -15,7 +38,7 @@ _ATOM, _FLAT_TUPLE, _PIECES = range(3)  # most results and arguments need no str
 
 def encode_atoms(atoms: tuple[object, ...]) -> bytes:
     """Does what `ValueCodec.encode` does for a tuple that is known to hold only atoms."""
-    return pack((_FLAT_TUPLE, *atoms))
+    return _pack((_FLAT_TUPLE, *atoms))
 
 
 class ValueCodec:
@@ -35,9 +58,9 @@ class ValueCodec:
         self, value: object, place: str = "the value", *, version: int = ANY_VERSION
     ) -> Iterator[bytes]:
         """Yields pieces of bounded size and cost. The value must not change meanwhile."""
-        return PieceWriter(self._catalog, place, version).pieces(value)
+        return _PieceWriter(self._catalog, place, version).pieces(value)
 
-    def reader(self) -> PieceReader:
+    def reader(self) -> "PieceReader":
         """Returns a reader for the pieces of one value."""
         return PieceReader(self._catalog)
 
@@ -46,13 +69,13 @@ class ValueCodec:
     ) -> bytes:
         """Encodes a value at once, for `decode`."""
         if type(value) in ATOMS:
-            return pack((_ATOM, value))
+            return _pack((_ATOM, value))
         if type(value) is tuple and ATOMS.issuperset(map(type, value)):
             return encode_atoms(value)
-        return pack((_PIECES, *self.pieces(value, place, version=version)))
+        return _pack((_PIECES, *self.pieces(value, place, version=version)))
 
     def decode(self, data: bytes) -> Any:
-        items = unpack(data)
+        items = _unpack(data)
         form = items.pop(0)
         if form == _ATOM:
             return items[0]
@@ -66,3 +89,274 @@ class ValueCodec:
     def kinds(self) -> list[ValueKind]:
         """Returns the kinds of the storable types that are known so far."""
         return list(self._catalog.kinds.values())
+
+
+# ---------------------------------------------------------------------- the stream
+
+_OPEN, _CLOSE, _SHAPE, _AGAIN = -1, -2, -3, -4
+_FIRST_SHAPES = {("tuple",): 0, ("list",): 1, ("dict",): 2}
+_BIG_INTEGER, _SURROGATES = 0, 1  # extension types, for the atoms that MessagePack lacks
+
+_TOKEN_WEIGHT = 32
+"""A piece ends at a weight of `SECTION_BYTES`: this much per token, plus the lengths of atoms."""
+_INLINE_PARTS = 64
+_SORTED_AT_ONCE = 1024
+_FILLED_AT_ONCE = 1024
+_END_PIECE = object()
+_SEQUENCES = (tuple, list)
+
+
+class _ObjectNumbers:
+    """Numbers objects by their addresses, in the order in which they are first met.
+
+    A dict with millions of entries would take 100 bytes for each, and stop the node while it grows.
+    This table has an array for each page of memory that holds such an object, with a slot for every
+    16 bytes: no object is smaller.
+    """
+
+    _EMPTY_PAGE = array("I", [0]) * 512
+
+    def __init__(self) -> None:
+        self._pages: dict[int, array[int]] = {}
+        self._count = 0
+
+    def earlier_number(self, value: object) -> int | None:
+        """Returns the number of an object that was met before; else gives it the next one."""
+        address = id(value)
+        number, slot = address >> 13, address >> 4 & 511
+        page = self._pages.get(number)
+        if page is None:
+            page = self._pages[number] = self._EMPTY_PAGE[:]
+        if page[slot]:
+            return page[slot] - 1
+        page[slot] = self._count = self._count + 1
+        return None
+
+
+class _PieceWriter:
+    """Encodes one value. The value must not change until the last piece has been taken.
+
+    Args:
+        place: begins the way to a part in an error.
+        version: fields that later versions add are left out.
+        is_member: whether the value is a member of a set, which must not have an identity.
+    """
+
+    def __init__(
+        self, catalog: TypeCatalog, place: str, version: int, *, is_member: bool = False
+    ) -> None:
+        self._catalog = catalog
+        self._place = place
+        self._version = version
+        self._is_member = is_member
+        self._tokens: list[Any] = []
+        self._weight = 0
+        self._shapes: dict[ValueShape, int] = dict(_FIRST_SHAPES)
+        self._mutables = _ObjectNumbers()
+        self._open: list[Any] = []
+        self._levels: list[Iterator[Any]] = []
+
+    def pieces(self, value: object) -> Iterator[bytes]:
+        """Yields the pieces; raises `UnstorableError` at a part that cannot be stored."""
+        tokens, levels = self._tokens, self._levels
+        levels.append(iter((value,)))
+        while levels:
+            for part in levels[-1]:
+                if self._weight >= SECTION_BYTES or part is _END_PIECE:
+                    yield self._take_piece()
+                if type(part) in ATOMS and (length := length_hint(part)) <= LONG_ATOM:
+                    tokens.append(part)
+                    self._weight += _TOKEN_WEIGHT + length
+                elif part is not _END_PIECE and self._begin(part):
+                    break
+            else:
+                levels.pop()
+                if levels:
+                    self._open.pop()
+                    tokens.append((_CLOSE,))
+        yield self._take_piece()
+
+    def _take_piece(self) -> bytes:
+        piece = _pack(self._tokens)
+        self._tokens.clear()
+        self._weight = 0
+        return piece
+
+    def _begin(self, value: object) -> bool:
+        """Writes the first token of a value; returns whether its parts have yet to be written."""
+        self._weight += _TOKEN_WEIGHT
+        try:
+            kind = self._catalog.kinds.get(type(value)) or self._catalog.kind_of(type(value))
+            if kind.has_identity and self._write_again(kind, value):
+                return False
+            shape, parts = kind.take_apart(value, self._version)
+        except UnstorableError as error:
+            way = self._way_to(value)
+            raise UnstorableError(f"{way} cannot be stored, because it is {error}") from None
+        number = self._shapes.get(shape)
+        if number is None:
+            number = self._shapes[shape] = len(self._shapes)
+            self._tokens.append((_SHAPE, *shape))
+        if kind.is_unordered:
+            parts = self._sorted(value)  # type: ignore[arg-type]
+        elif isinstance(parts, _SEQUENCES) and self._write_whole(number, parts):
+            return False
+        self._tokens.append((_OPEN, number))
+        self._open.append(value)
+        self._levels.append(iter(parts))
+        return True
+
+    def _write_again(self, kind: ValueKind, value: object) -> bool:
+        """Refers to a mutable value if it has been written; returns whether it has."""
+        if self._is_member:  # equal ones could not be sorted, and a cycle would never end
+            raise UnstorableError(f"a mutable {kind.name} in a set: make it frozen, or use a list")
+        number = self._mutables.earlier_number(value)
+        if number is not None:
+            self._tokens.append((_AGAIN, number))
+        return number is not None
+
+    def _write_whole(self, shape: int, parts: Collection[Any]) -> bool:
+        if len(parts) > _INLINE_PARTS or not ATOMS.issuperset(map(type, parts)):
+            return False
+        weight = sum(map(length_hint, parts)) + len(parts) * _TOKEN_WEIGHT // 4
+        if weight > SECTION_BYTES:
+            return False
+        self._tokens.append((shape, *parts))
+        self._weight += weight
+        return True
+
+    def _sorted(self, members: Iterable[Any]) -> Iterator[Any]:
+        """Yields the members of a set in an order that is equal in all processes."""
+        key: Callable[[Any], Any] | None = self._sort_key
+        if set(map(type, members)) in ({str}, {int}, {bytes}):
+            key = None
+        unsorted, runs = iter(members), list[list[Any]]()
+        while run := sorted(islice(unsorted, _SORTED_AT_ONCE), key=key):
+            if runs:
+                yield _END_PIECE
+            runs.append(run)
+        yield from runs[0] if len(runs) == 1 else heapq.merge(*runs, key=key)
+
+    def _sort_key(self, member: object) -> list[bytes]:
+        try:
+            return list(
+                _PieceWriter(self._catalog, "", self._version, is_member=True).pieces(member)
+            )
+        except UnstorableError as error:
+            raise UnstorableError(f"{self._way_to(member)}{error}") from None
+
+    def _way_to(self, value: object) -> str:
+        way = self._place
+        for outer, inner in zip(self._open, [*self._open[1:], value], strict=False):
+            kind = self._catalog.kinds[type(outer)]
+            way = type_name(kind.cls) if kind.is_root else way
+            way += kind.locate(outer, inner)
+        return way
+
+
+class PieceReader:
+    """Decodes one value from its pieces."""
+
+    def __init__(self, catalog: TypeCatalog) -> None:
+        self.is_done = False
+        """Whether the last piece has been fed."""
+        self._catalog = catalog
+        self._recipes: dict[int, Recipe] = {}
+        self._shapes: list[list[Any]] = [list(shape) for shape in _FIRST_SHAPES]
+        self._mutables: list[Any] = []
+        self._parts: list[Any] = []
+        self._open: list[tuple[Recipe, Any, list[Any]]] = []  # with the parts of the level above
+
+    @property
+    def value(self) -> Any:
+        """The value, after its last piece."""
+        if not self.is_done:
+            raise ValueError("an encoded value ends early")
+        return self._parts[0]
+
+    def feed(self, piece: bytes) -> None:
+        """Decodes the next piece.
+
+        Raises:
+            IncompatibleClassError: the piece has a type, field or member that this release lacks.
+            ValueError: the bytes are not the next piece.
+        """
+        try:
+            for token in _unpack(piece):
+                if type(token) is list:
+                    self._read(token)
+                else:
+                    self._parts.append(token)
+            self._fill_innermost()
+        except (LookupError, TypeError, AttributeError, ArithmeticError) as error:
+            raise ValueError(f"not a piece of an encoded value: {error!r}") from error
+        if not self._open and len(self._parts) > 1:
+            raise ValueError("data follows an encoded value")
+        self.is_done = not self._open and bool(self._parts)
+
+    def _read(self, token: list[Any]) -> None:
+        code = token[0]
+        if code >= 0:
+            recipe, started = self._start(code)
+            self._parts.append(recipe.finish(started, token[1:]))
+        elif code == _OPEN:
+            if len(self._parts) > _FILLED_AT_ONCE:
+                self._fill_innermost()
+            self._open.append((*self._start(token[1]), self._parts))
+            self._parts = []
+        elif code == _CLOSE:
+            recipe, started, outer = self._open.pop()
+            outer.append(recipe.finish(started, self._parts))
+            self._parts = outer
+        elif code == _SHAPE:
+            self._shapes.append(token[1:])
+        elif code == _AGAIN:
+            self._parts.append(self._mutables[token[1]])
+        else:
+            raise ValueError(f"an encoded value has the unknown token {code}")
+
+    def _start(self, shape: int) -> tuple[Recipe, Any]:
+        recipe = self._recipes.get(shape)
+        if recipe is None:
+            name, *details = self._shapes[shape]
+            recipe = self._recipes[shape] = self._catalog.kind_named(name).recipe(details)
+        if recipe.start is None:
+            return recipe, None
+        self._mutables.append(recipe.start())
+        return recipe, self._mutables[-1]
+
+    def _fill_innermost(self) -> None:
+        """Moves the parts read so far into their container, so that none is filled in one go."""
+        if self._open and self._open[-1][0].step:
+            recipe, started, _ = self._open[-1]
+            count = len(self._parts) - len(self._parts) % recipe.step
+            recipe.finish(started, self._parts[:count])
+            del self._parts[:count]
+
+
+def _pack(tokens: Iterable[Any]) -> bytes:
+    """Encodes a list or tuple of tokens as a piece."""
+    try:
+        return msgspec.msgpack.encode(tokens)
+    except (OverflowError, UnicodeEncodeError):
+        return msgspec.msgpack.encode(_extended(tokens))
+
+
+def _extended(token: Any) -> object:
+    if isinstance(token, list | tuple):
+        return [_extended(each) for each in token]
+    if type(token) is int and not -(2**63) <= token < 2**64:
+        data = token.to_bytes(token.bit_length() // 8 + 1, signed=True)
+        return msgspec.msgpack.Ext(_BIG_INTEGER, data)
+    if type(token) is str and not token.isascii():
+        return msgspec.msgpack.Ext(_SURROGATES, token.encode(errors="surrogatepass"))
+    return token
+
+
+def _read_extension(code: int, data: memoryview) -> int | str:
+    if code == _BIG_INTEGER:
+        return int.from_bytes(data, signed=True)
+    return str(data, errors="surrogatepass")
+
+
+_unpack = msgspec.msgpack.Decoder(list, ext_hook=_read_extension).decode

@@ -34,31 +34,25 @@ TakenApart = tuple[ValueShape, Iterable[Any]]
 
 
 class Recipe(NamedTuple):
-    """Makes a value of one shape.
-
-    Attributes:
-        start: makes a mutable value before its parts, which may refer to it. None if immutable.
-        finish: takes the started value, or None, and the parts; returns the value.
-        step: if not 0, `finish` may be called often, each time with a multiple of this many parts.
-    """
+    """Makes a value of one shape."""
 
     start: Callable[[], Any] | None
+    """Makes a mutable value before its parts, which may refer to it. None if immutable."""
     finish: Callable[[Any, list[Any]], Any]
+    """Takes the started value, or None, and the parts; returns the value."""
     step: int = 0
+    """If not 0, `finish` may be called often, each time with a multiple of this many parts."""
 
 
 class ValueKind(ABC):
-    """Takes apart and puts together the values of one exact type.
-
-    Attributes:
-        has_identity: whether it matters that two places refer to one value.
-        is_unordered: whether the parts have to be sorted to get equal bytes in all processes.
-        is_root: whether the place of a part is given from this value on, as for the user's object.
-    """
+    """Takes apart and puts together the values of one exact type."""
 
     has_identity = False
+    """Whether it matters that two places refer to one value."""
     is_root = False
+    """Whether the place of a part is given from this value on, as for the user's object."""
     is_unordered = False
+    """Whether the parts have to be sorted to get equal bytes in all processes."""
 
     def __init__(self, cls: type[Any]) -> None:
         self.cls = cls

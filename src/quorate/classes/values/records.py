@@ -29,16 +29,13 @@ _UNSET = object()
 
 @dataclasses.dataclass(frozen=True)
 class DeclaredField:
-    """An attribute, field or parameter.
-
-    Attributes:
-        since: the version of the replicated class that adds it.
-    """
+    """An attribute, field or parameter."""
 
     name: str
     annotation: Annotation
     default: Default
     since: int
+    """The version of the replicated class that adds it."""
 
     def is_default(self, value: object) -> bool:
         if self.default is None:
@@ -54,7 +51,6 @@ class RecordKind(ValueKind):
     No constructor runs: `__post_init__` has already had its effect on the stored values.
 
     Args:
-        cls: the class.
         fields: its fields by name, in the order of their declaration.
         has_identity: false for a frozen class that compares by value.
     """

@@ -37,8 +37,13 @@ from quorate.tools.local_cluster.cluster_file import (
     make_directory,
     own_directory,
 )
-from quorate.tools.local_cluster.members import LocalNode, LocalNodes, adopt_nodes, find_nodes
-from quorate.tools.local_cluster.other_data import refuse_other_data
+from quorate.tools.local_cluster.members import (
+    LocalNode,
+    LocalNodes,
+    adopt_nodes,
+    find_nodes,
+    refuse_other_data,
+)
 
 _MAX_NODES = 16
 

@@ -4,7 +4,6 @@ import contextlib
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
@@ -14,10 +13,8 @@ from quorate.runtime.clock import monotonic_us
 from quorate.runtime.files.text_files import TextError, text_lines
 from quorate.runtime.files.unpacking import Unpacked, UnpackError, unpacked
 from quorate.testing import checker
-from quorate.testing.checker.explanation import describe, explain, quote
-from quorate.testing.checker.history import Operation
-from quorate.testing.checker.lines import HistoryFormatError, read_history
-from quorate.testing.checker.page import render
+from quorate.testing.checker.explanation import describe, explain, quote, render
+from quorate.testing.checker.history import HistoryFormatError, Operation, read_history
 from quorate.testing.checker.search import Outcome
 from quorate.testing.checker.verdict import KeyVerdict, Verdict
 
@@ -70,7 +67,11 @@ def _read(history: str) -> list[Operation]:
         raise click.BadParameter("- is standard input, which is closed")
     try:
         with contextlib.ExitStack() as stack:
-            file = sys.stdin.buffer if history == "-" else stack.enter_context(_open(history))
+            file = (
+                sys.stdin.buffer
+                if history == "-"
+                else stack.enter_context(Path(history).open("rb"))
+            )
             operations = _parse(stack.enter_context(unpacked(file)), history)
     except UnpackError as error:
         raise CommandFailure(f"cannot read {history}: {error}", ExitStatus.USAGE) from error
@@ -98,10 +99,6 @@ def _parse(content: Unpacked, history: str) -> list[Operation]:
         if not content.kind.is_text:
             problem = f"{history} is no history in JSON Lines; it is {content.describe()}"
         raise CommandFailure(problem, ExitStatus.USAGE) from error
-
-
-def _open(history: str) -> BinaryIO:
-    return Path(history).open("rb")
 
 
 def _headline(verdict: Verdict) -> str:

@@ -1,16 +1,28 @@
-"""The interface between the search and a sequential specification.
+"""Sequential specifications: their interface to the search, and that of a key with a value.
 
 A specification says what the operations on one key do if they are executed one after another. The
 search uses only small integers: for an operation, its index among the key's operations; for a
 state, any number that the specification has chosen. Equal states must have equal numbers. So the
 search compares and hashes states at no cost, however large their values are.
+
+In `KeySpecification`, values grow to many kilobytes by short appends, so a state does not hold its
+value. It only has to determine which reads are right. So all values that were read are sorted once,
+and a state is the range of the sorted values that begin with its value, plus its length. An append
+narrows the range by comparing its argument with the bytes that follow there.
+
+If no value that was read begins with the state's value, the range is empty, and no read can be
+right until the next put or delete. All these states count as one, which is *hopeless*. Only if the
+history has results of appends or deletes do they differ by length.
 """
 
 import enum
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Sequence
+from itertools import accumulate, chain
+from math import inf
 from typing import Protocol
 
-from quorate.testing.checker.history import Operation
+from quorate.testing.checker.history import Kind, Operation
 
 
 class Effect(enum.Enum):
@@ -83,3 +95,166 @@ class Specification(Protocol):
 
 Model = Callable[[Sequence[Operation]], Specification]
 """Makes the specification of a key from all of the key's operations."""
+
+
+# ---------------------------------------------------------------------- a key with a value
+
+_State = tuple[int, int, int, bool]
+"""The range of read values that begin with the state's value, as first and end; the value's length;
+whether the key exists. A missing key has an empty value."""
+
+_HOPELESS: _State = (0, 0, 0, True)
+
+
+class KeySpecification:
+    """The `Specification` of one key that is put, appended to, read and deleted."""
+
+    def __init__(self, operations: Sequence[Operation]) -> None:
+        self._operations = operations
+        self._values = sorted({o.result for o in operations if isinstance(o.result, bytes)})
+        self._position = {value: position for position, value in enumerate(self._values)}
+        self.effects = [_effect(operation) for operation in operations]
+        self._reveals_lengths = Effect.UPDATE in self.effects
+        numbers: dict[tuple[object, ...], int] = {}
+        self.alike = [
+            numbers.setdefault((o.kind, o.argument, o.result), len(numbers)) for o in operations
+        ]
+        self._states: list[_State] = []
+        self._numbers: dict[_State, int] = {}
+        self._steps: dict[tuple[int, int], int | None] = {}
+        self._lost_reads: dict[tuple[int, int], frozenset[int]] = {}
+        self._reads: list[list[int]] = [[] for _ in self._values]
+        for number, operation in enumerate(operations):
+            if isinstance(operation.result, bytes):
+                self._reads[self._position[operation.result]].append(number)
+        roots, lengths = self._count_roots()
+        self.impossible = {
+            read
+            for reads, count in zip(self._reads, roots, strict=True)
+            for read in reads
+            if not count
+        }
+        # The length of a value's only root; infinite if it has several.
+        self._root_lengths = [
+            length if count == 1 else inf for count, length in zip(roots, lengths, strict=True)
+        ]
+        self._missing: _State = (0, len(self._values), 0, False)
+        self.initial = self._intern(self._missing)
+
+    def step(self, state: int, operation: int) -> int | None:
+        memory = (state, self.alike[operation])
+        if memory not in self._steps:
+            self._steps[memory] = self._compute(state, self._operations[operation])
+        return self._steps[memory]
+
+    def is_hopeless(self, state: int) -> bool:
+        return self._states[state] == _HOPELESS and not self._reveals_lengths
+
+    def lost_reads(self, before: int, after: int) -> frozenset[int]:
+        """Returns the reads that the step makes impossible.
+
+        Suppose that a value that was read begins with the value before, and that its only root is
+        not longer than that. Then this root has already taken effect, and only appends to the value
+        before can lead to the value that was read. If it does not begin with the value after, its
+        reads are lost.
+        """
+        memory = (before, after)
+        if memory not in self._lost_reads:
+            first, end, length, _ = self._states[before]
+            kept_first, kept_end, *_ = self._states[after]
+            if not first <= kept_first < kept_end <= end:
+                kept_first = kept_end = end
+            self._lost_reads[memory] = frozenset(
+                read
+                for position in chain(range(first, kept_first), range(kept_end, end))
+                if self._root_lengths[position] <= length
+                for read in self._reads[position]
+            )
+        return self._lost_reads[memory]
+
+    def _count_roots(self) -> tuple[list[int], list[int]]:
+        """Returns for each read value how many roots it has, and the sum of their lengths.
+
+        A root is a write, or a missing key, from which the value can have grown by appends:
+
+        * each put of a value with which it begins;
+        * the missing key, at the start and after each delete, if the value is empty or begins with
+          the argument of an append.
+        """
+        count = len(self._values)
+        # Each put and append changes these for the range of values that begin with its argument.
+        roots, lengths, appends = ([0] * (count + 1) for _ in range(3))
+        for operation in self._operations:
+            if operation.argument is None:
+                continue
+            first, end, length, _ = self._extended((0, count, 0, True), operation.argument)
+            is_put = operation.kind is Kind.PUT
+            changes = (roots, is_put), (lengths, length * is_put), (appends, not is_put)
+            for changed, change in changes:
+                changed[first] += change
+                changed[end] -= change
+        from_missing = 1 + sum(operation.kind is Kind.DELETE for operation in self._operations)
+        counts = [
+            puts + (from_missing if appended or not value else 0)
+            for value, puts, appended in zip(
+                self._values, accumulate(roots), accumulate(appends), strict=False
+            )
+        ]
+        return counts, list(accumulate(lengths))[:count]
+
+    def _compute(self, number: int, operation: Operation) -> int | None:
+        state = self._states[number]
+        first, end, length, exists = state
+        result, argument = operation.result, operation.argument
+        match operation.kind:
+            case Kind.GET if isinstance(result, bytes):
+                is_read = first < end and first == self._position[result]
+                return number if is_read and length == len(result) else None
+            case Kind.GET:
+                return None if exists else number
+            case Kind.PUT:
+                assert argument is not None
+                return self._intern(self._extended((0, len(self._values), 0, True), argument))
+            case Kind.APPEND:
+                assert argument is not None
+                if result is not None and result != length + len(argument):
+                    return None
+                return self._intern(self._extended(state, argument))
+            case Kind.DELETE:
+                return self._intern(self._missing) if result in (None, int(exists)) else None
+
+    def _extended(self, state: _State, argument: bytes) -> _State:
+        """Returns the state after the argument was appended."""
+        first, end, length, _ = state
+        longer = length + len(argument)
+
+        def following(value: bytes) -> bytes:
+            return value[length:longer]
+
+        first = bisect_left(self._values, argument, first, end, key=following)
+        end = bisect_right(self._values, argument, first, end, key=following)
+        return first, end, longer, True
+
+    def _intern(self, state: _State) -> int:
+        first, end, length, exists = state
+        if first == end:
+            is_distinct = self._reveals_lengths or not exists
+            state = (0, 0, length, exists) if is_distinct else _HOPELESS
+        number = self._numbers.setdefault(state, len(self._states))
+        if number == len(self._states):
+            self._states.append(state)
+        return number
+
+
+def _effect(operation: Operation) -> Effect:
+    match operation.kind, operation.result:
+        case Kind.GET, _:
+            return Effect.READ
+        case Kind.PUT, _:
+            return Effect.OVERWRITE
+        case Kind.APPEND, None:
+            return Effect.WRITE
+        case Kind.DELETE, None:
+            return Effect.OVERWRITE
+        case _:
+            return Effect.UPDATE

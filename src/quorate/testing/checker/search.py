@@ -5,6 +5,9 @@ the operations that the sequential specification allows. Lowe ("Testing for line
 remembers the configurations that the search has visited, and delays each operation until another
 one that is about to return needs it.
 
+An operation is *open* from its call to its return. *Place* k of the timeline is just before return
+k, where the operation that returns is *due*.
+
 A configuration is a place in the timeline, a state, and the status of each open operation:
 
 * *required*: it must take effect before it returns;
@@ -40,14 +43,15 @@ illegal history are searched too, to find the longest linearizable one.
 """
 
 import enum
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from heapq import heappop, heappush
 
 import msgspec
 
 from quorate.testing.checker.history import Operation
 from quorate.testing.checker.model import Effect, Specification
-from quorate.testing.checker.timeline import Timeline
 
 
 class Outcome(enum.Enum):
@@ -62,18 +66,14 @@ class Outcome(enum.Enum):
 
 
 class SearchResult(msgspec.Struct, frozen=True):
-    """The result of a search.
-
-    Attributes:
-        outcome: whether there is a linearization.
-        linearization: indices of operations, in an order in which the results of the first
-            `returns` returns are right.
-        returns: all returns if the outcome is OK, else as many as the search could explain.
-    """
+    """The result of a search."""
 
     outcome: Outcome
     linearization: tuple[int, ...]
+    """Indices of operations, in an order in which the results of the first `returns` returns are
+    right."""
     returns: int
+    """All returns if the outcome is OK, else as many as the search could explain."""
 
 
 class LinearizationStep(msgspec.Struct, frozen=True):
@@ -86,21 +86,17 @@ class LinearizationStep(msgspec.Struct, frozen=True):
 
 
 class SearchConfiguration(msgspec.Struct, frozen=True):
-    """A node of the search tree.
-
-    Attributes:
-        place: the next return to explain.
-        state: the state of the key.
-        required: the set of open operations that must take effect before they return.
-        done: the set of open operations that have taken effect.
-        last: the latest step that led here.
-    """
+    """A node of the search tree."""
 
     place: int
+    """The next return to explain."""
     state: int
     required: int
+    """The set of open operations that must take effect before they return."""
     done: int
+    """The set of open operations that have taken effect."""
     last: LinearizationStep | None
+    """The latest step that led here."""
 
     @property
     def progress(self) -> tuple[int, int]:
@@ -112,8 +108,6 @@ class OrderSearch:
     """The search through one key's history.
 
     Args:
-        operations: all operations on one key.
-        specification: the specification of that key.
         end: how many returns to explain. Operations that return later count as pending.
         max_steps: how many configurations to visit at most.
         is_expired: called regularly; if it returns True, the search ends.
@@ -130,7 +124,7 @@ class OrderSearch:
     ) -> None:
         self._specification = specification
         self._effects = specification.effects
-        self._timeline = Timeline(operations, self._effects, end)
+        self._timeline = _Timeline(operations, self._effects, end)
         self._places = self._timeline.places
         self._visited = _Visited()
         self._lost_reads: dict[tuple[int, int], tuple[frozenset[int], int]] = {}
@@ -332,3 +326,118 @@ class _Visited:
                 return False
         visited.append((required, done))
         return True
+
+
+# ---------------------------------------------------------------------- the timeline
+
+
+class _ReturnPoint(msgspec.Struct, frozen=True):
+    """A point in time just before a return. Its sets have no pending operations."""
+
+    due: int
+    """The operation that returns."""
+    called: int
+    """The set of operations called since the place before."""
+    open: int
+    """The set of open operations."""
+    reads: int
+    """The open operations that only read."""
+    writes: int
+    """The open operations that are never refused."""
+    pending: int
+    """How many pending operations have been called, without reads."""
+
+
+class _Timeline:
+    """The places of one key's history, up to `end` returns.
+
+    Operations that return later count as pending; those called after that are left out.
+
+    Sets of open operations are integers. Each operation has a bit while it is open, which a later
+    operation can reuse. So a set has as many bits as operations are open at a time, not as many as
+    the history has operations. Pending operations keep their bits, which are above all others.
+    """
+
+    def __init__(
+        self, operations: Sequence[Operation], effects: Sequence[Effect], end: int
+    ) -> None:
+        self.places: list[_ReturnPoint] = []
+        self.bits = [0] * len(operations)
+        """For each operation the set that has only it; 0 for a pending read, which has no result to
+        check."""
+        self.first_place = [0] * len(operations)
+        """For each operation the first place after its call."""
+        self.pending: list[int] = []
+        """The pending operations in the order of their calls, without reads."""
+        # For each bit: the operations that have had it, in order, and the places of their returns.
+        self._holders: list[list[int]] = []
+        self._ends: list[list[int]] = []
+        self._lay_out(_events(operations), effects, end)
+        for position, operation in enumerate(self.pending, start=len(self._holders)):
+            self.bits[operation] = 1 << position
+
+    def open_at(self, place: int, operations: int) -> list[int]:
+        """Returns the members of a set, open at this place and not pending, in order of return."""
+        found = []
+        while operations:
+            lowest = operations & -operations
+            operations ^= lowest
+            number = lowest.bit_length() - 1
+            holder = bisect_left(self._ends[number], place)
+            found.append((self._ends[number][holder], self._holders[number][holder]))
+        found.sort()
+        return [operation for _, operation in found]
+
+    def _lay_out(self, events: list[tuple[int, bool]], effects: Sequence[Effect], end: int) -> None:
+        returning = [operation for operation, is_return in events if is_return][:end]
+        self.returns = frozenset(returning)
+        free: list[int] = []
+        called = is_open = reads = writes = 0
+        for operation, is_return in events:
+            if len(self.places) == len(returning):
+                break
+            bit = self.bits[operation]
+            if is_return:
+                place = _ReturnPoint(operation, called, is_open, reads, writes, len(self.pending))
+                number = bit.bit_length() - 1
+                self._ends[number].append(len(self.places))
+                self.places.append(place)
+                heappush(free, number)
+                called, is_open, reads, writes = 0, is_open & ~bit, reads & ~bit, writes & ~bit
+                continue
+            self.first_place[operation] = len(self.places)
+            effect = effects[operation]
+            if operation not in self.returns:
+                if effect is not Effect.READ:
+                    self.pending.append(operation)
+                continue
+            bit = self._bit_for(operation, free)
+            called, is_open = called | bit, is_open | bit
+            reads |= bit if effect is Effect.READ else 0
+            writes |= bit if effect in (Effect.WRITE, Effect.OVERWRITE) else 0
+
+    def _bit_for(self, operation: int, free: list[int]) -> int:
+        """Gives the operation the lowest free bit."""
+        if not free:
+            heappush(free, len(self._holders))
+            self._holders.append([])
+            self._ends.append([])
+        number = heappop(free)
+        self._holders[number].append(operation)
+        self.bits[operation] = 1 << number
+        return self.bits[operation]
+
+
+def in_order_of_return(operations: Sequence[Operation]) -> list[int]:
+    """Returns the operations that return, in the order of their returns."""
+    return [operation for operation, is_return in _events(operations) if is_return]
+
+
+def _events(operations: Sequence[Operation]) -> list[tuple[int, bool]]:
+    """Returns calls and returns in order, each as the operation and whether it is a return.
+
+    At one instant, calls come before returns, because such operations are concurrent.
+    """
+    events = [(o.called, False, number) for number, o in enumerate(operations)]
+    events += [(o.returned, True, n) for n, o in enumerate(operations) if o.returned is not None]
+    return [(number, is_return) for _, is_return, number in sorted(events)]

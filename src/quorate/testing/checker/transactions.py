@@ -21,25 +21,21 @@ import msgspec
 
 
 class Executed(msgspec.Struct, frozen=True, kw_only=True):
-    """A transaction that was executed, or may have been.
-
-    Attributes:
-        client: the name of the client, for error messages.
-        begun: when it was sent, by a clock that all clients share.
-        ended: when its reply came; None if none came, and then it was perhaps not executed.
-        read: the values that it found, by key; None for no value.
-        written: the values that it set. No other transaction sets the same one.
-        counted: the sums that it got when it increased counters by 1.
-        counting: the counters that it has increased without learning the sum, if it was executed.
-    """
+    """A transaction that was executed, or may have been."""
 
     client: str
     begun: int
+    """When it was sent, by a clock that all clients share."""
     ended: int | None
+    """When its reply came; None if none came, and then it was perhaps not executed."""
     read: Mapping[str, str | None] = {}
+    """The values that it found, by key; None for no value."""
     written: Mapping[str, str] = {}
+    """The values that it set. No other transaction sets the same one."""
     counted: Mapping[str, int] = {}
+    """The sums that it got when it increased counters by 1."""
     counting: Sequence[str] = ()
+    """The counters that it has increased without learning the sum, if it was executed."""
 
     def __str__(self) -> str:
         parts = [f"{key} was {value}" for key, value in self.read.items()]
@@ -49,15 +45,12 @@ class Executed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NotSerializableError(Exception):
-    """There is no order that explains a history; the text says why.
-
-    Attributes:
-        transactions: the transactions that contradict each other.
-    """
+    """There is no order that explains a history; the text says why."""
 
     def __init__(self, text: str, *transactions: Executed) -> None:
         super().__init__("; ".join([text, *map(str, transactions)]))
         self.transactions = transactions
+        """The transactions that contradict each other."""
 
 
 def check_transactions(history: Iterable[Executed]) -> int:
@@ -69,7 +62,9 @@ def check_transactions(history: Iterable[Executed]) -> int:
     history = list(history)
     seen = {(key, value) for each in history for key, value in each.read.items()}
     executed = [
-        each for each in history if each.ended is not None or not seen.isdisjoint(_versions(each))
+        each
+        for each in history
+        if each.ended is not None or not seen.isdisjoint(each.written.items())
     ]
     rules = _Rules(executed)
     rules.add_versions()
@@ -79,10 +74,6 @@ def check_transactions(history: Iterable[Executed]) -> int:
     if cycle:
         raise NotSerializableError("each of these came before the next", *cycle)
     return len(executed)
-
-
-def _versions(transaction: Executed) -> Iterable[tuple[str, str | None]]:
-    return transaction.written.items()
 
 
 class _Rules:

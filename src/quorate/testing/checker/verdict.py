@@ -9,10 +9,8 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from quorate.testing.checker.history import Operation
-from quorate.testing.checker.key_value import KeySpecification
-from quorate.testing.checker.model import Model
-from quorate.testing.checker.search import OrderSearch, Outcome, SearchResult
-from quorate.testing.checker.timeline import in_order_of_return
+from quorate.testing.checker.model import KeySpecification, Model
+from quorate.testing.checker.search import OrderSearch, Outcome, SearchResult, in_order_of_return
 
 DEFAULT_MAX_STEPS = 1_000_000
 

@@ -14,11 +14,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorate.classes.calls import QueryCall
 from quorate.classes.errors import VersionNotInForceError
+from quorate.classes.host import QueryCall
 from quorate.client.core.errors import ClerkError
-from quorate.embedded.events import EventListener
-from quorate.embedded.link import NodeLink
+from quorate.embedded.link import EventListener, NodeLink
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.testing.classes.frozen_copies import shorten
 from quorate.testing.classes.steps import MistakeError, tag

@@ -14,9 +14,7 @@ from typing import Any, NamedTuple
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost
 from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
-from quorate.embedded.async_handle import AsyncNodeHandle
-from quorate.embedded.base_handle import ClassT_co
-from quorate.embedded.class_calls import ClassCalls
+from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, ClassT_co
 from quorate.embedded.link import NodeLink
 from quorate.node.node import Node
 from quorate.node.service import Service

@@ -13,8 +13,7 @@ from typing import Any
 
 import msgspec
 
-from quorate.classes.calls import Invocation
-from quorate.classes.host import ClassHost, Incident
+from quorate.classes.host import ClassHost, Incident, Invocation
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.embedded.services import ServedClass, class_service

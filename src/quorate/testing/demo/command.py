@@ -1,22 +1,272 @@
-"""`quorate demo`: runs the demo in a temporary directory, and prints the result."""
+"""`quorate demo`: its steps on a temporary cluster of three, and the result that it prints."""
 
 import asyncio
+import contextlib
 import signal
 import sys
 import tempfile
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import click
+import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.client.connection.ask import NoAnswerError
+from quorate.client.connection.ask import NoAnswerError, ask, leader_among
 from quorate.client.drivers.notices import silence_notices
+from quorate.protocol.status import NodeStatus
+from quorate.raft.configuration import NodeId
 from quorate.runtime.files.directories import temporary_folder
 from quorate.server.process.output import write_output_in_background
-from quorate.testing.demo.display import Display, PlainDisplay
-from quorate.testing.demo.steps import MIN_APPENDS, Demo, DemoFailedError, DemoResult
+from quorate.testing.demo.display import Display, NodeSample, PlainDisplay, Sample
+from quorate.testing.demo.workload import (
+    CLERKS,
+    KEYS_PER_CLERK,
+    Workload,
+    WrongAppends,
+    total,
+    verify,
+)
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
+
+MIN_APPENDS = 5_000
+"""With fewer acknowledged appends the demo fails."""
+
+_TIMEOUT_S = 60.0  # of each step, for slow machines
+_SAMPLE_S = 0.25
+_POLL_S = 0.02
+_STEADY_S = 3.0
+_ONE_DOWN_S = 2.0
+_ALL_DOWN_S = 0.5
+_AFTERWARDS_S = 2.0
+
+
+class DemoFailedError(Exception):
+    """A step has timed out."""
+
+
+class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The final count of appends. Each count of wrong ones is the largest of any node."""
+
+    acknowledged: int
+    unknown: int
+    tallies: dict[NodeId, WrongAppends]
+    """For each node, the wrong appends in its copy of the data."""
+
+    @property
+    def lost(self) -> int:
+        return max(tally.lost for tally in self.tallies.values())
+
+    @property
+    def doubled(self) -> int:
+        return max(tally.doubled for tally in self.tallies.values())
+
+    @property
+    def misplaced(self) -> int:
+        return max(tally.misplaced + tally.unexpected for tally in self.tallies.values())
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether there are enough acknowledged appends, and none is wrong."""
+        is_clean = all(tally.is_clean for tally in self.tallies.values())
+        return is_clean and self.acknowledged >= MIN_APPENDS
+
+
+class Demo:
+    """Runs the demo on three nodes that are not running yet."""
+
+    def __init__(self, cluster: LocalCluster, display: Display) -> None:
+        self._cluster = cluster
+        self._display = display
+        self._workload = Workload(cluster.servers)
+        self._loop = asyncio.get_running_loop()
+        self._begun_at = self._loop.time()
+        self._sampled_at = self._begun_at
+        self._sampled_acknowledged = 0
+
+    async def run(self) -> DemoResult:
+        """Runs all steps.
+
+        Raises:
+            DemoFailedError: a step has timed out.
+            LocalClusterError: the nodes could not be started.
+            NoAnswerError: a node did not reply in the verification.
+        """
+        async with self._sampled():
+            await self._start_cluster()
+            await self._start_clients()
+            killed = await self._kill_the_leader()
+            await self._restart(killed)
+            await self._kill_all()
+            await self._wait_for_appends(more_than=MIN_APPENDS - 1)
+            self._print("the clients finish their appends and stop")
+            await self._workload.stop()
+        await self._show_sample()
+        return await self._verify()
+
+    # ------------------------------------------------------------------ the steps
+
+    async def _start_cluster(self) -> None:
+        self._cluster.start()
+        pids = ", ".join(str(self._cluster.pid(member.id)) for member in self._cluster.members)
+        self._print(
+            f"three servers start as processes {pids}, with data in {self._cluster.directory}"
+        )
+        leader = await self._cluster.wait_until_serving(_TIMEOUT_S)
+        self._print(f"node {leader.id} was elected; the cluster serves reads and writes")
+
+    async def _start_clients(self) -> None:
+        self._workload.start()
+        self._print(
+            f"{CLERKS} clients append to {CLERKS * KEYS_PER_CLERK} keys without a pause. Each "
+            "append has a unique number, and each acknowledgement is recorded"
+        )
+        await asyncio.sleep(_STEADY_S)
+
+    async def _kill_the_leader(self) -> NodeId:
+        leader = await self._leader()
+        self._workload.watch_pause()
+        pid = self._cluster.pid(NodeId(leader.id))
+        self._cluster.kill(NodeId(leader.id))
+        self._print(f"kill -9 of process {pid}: node {leader.id}, the leader, is dead")
+        successor = await self._leader(after_term=leader.term)
+        self._print(f"node {successor.id} was elected for term {successor.term}")
+        await asyncio.sleep(_ONE_DOWN_S)
+        self._print(
+            f"service paused for {self._workload.longest_pause_s:.2f} s: the longest time since "
+            "the kill without an acknowledgement. Two of three nodes continue"
+        )
+        return NodeId(leader.id)
+
+    async def _restart(self, node: NodeId) -> None:
+        leader = await self._leader()
+        begun_at = self._loop.time()
+        self._cluster.start_node(node)
+        self._print(
+            f"node {node} is started again; meanwhile the others have committed the log up to "
+            f"index {leader.commit_index:,}"
+        )
+        status = await self._applied(node, leader.commit_index)
+        self._print(
+            f"node {node} has caught up: it has applied the log up to index "
+            f"{status.last_applied:,}, {self._loop.time() - begun_at:.2f} s after its start, while "
+            "the clients continued"
+        )
+        await asyncio.sleep(_AFTERWARDS_S)
+
+    async def _kill_all(self) -> None:
+        self._workload.watch_pause()
+        acknowledged = self._workload.acknowledged
+        self._cluster.kill(*self._cluster.running)
+        self._print(
+            f"kill -9 of all three at once, during appends; {acknowledged:,} were acknowledged. "
+            "Only the data on the disks remain"
+        )
+        await asyncio.sleep(_ALL_DOWN_S)
+        acknowledged = self._workload.acknowledged
+        self._cluster.start()
+        self._print("all three are started again; the clients have kept retrying")
+        await self._wait_for_appends(more_than=acknowledged)
+        leader = await self._leader()
+        self._print(
+            f"appends are acknowledged again, {self._workload.longest_pause_s:.2f} s after the "
+            f"kill; node {leader.id} leads term {leader.term}"
+        )
+        await asyncio.sleep(_AFTERWARDS_S)
+
+    async def _verify(self) -> DemoResult:
+        records = self._workload.records
+        self._print(
+            f"each node is asked for all {len(records)} keys, and replies from its own copy"
+        )
+        tallies: dict[NodeId, WrongAppends] = {}
+        for member in self._cluster.members:
+            tallies[member.id] = total(
+                [verify(record, await self._value(member.client, record.key)) for record in records]
+            )
+        return DemoResult(
+            acknowledged=self._workload.acknowledged,
+            unknown=sum(len(record.unknown) for record in records),
+            tallies=tallies,
+        )
+
+    async def _value(self, server: str, key: bytes) -> bytes:
+        reply = await ask(server, b"GET", key, timeout_s=_TIMEOUT_S)
+        if not isinstance(reply, bytes):
+            raise DemoFailedError(f"{server} did not answer GET {key.decode()}: {reply}")
+        return reply
+
+    # ------------------------------------------------------------------ waiting
+
+    async def _leader(self, *, after_term: int = 0) -> NodeStatus:
+        """Waits for a leader of a term after this one."""
+        async with self._waiting_for("a leader"):
+            while True:
+                leader = leader_among(await self._cluster.statuses())
+                if leader is not None and leader.term > after_term:
+                    return leader
+                await asyncio.sleep(_POLL_S)
+
+    async def _applied(self, node: NodeId, index: int) -> NodeStatus:
+        """Waits until the node has applied the log up to this index."""
+        async with self._waiting_for(f"node {node} to catch up"):
+            while True:
+                for status in await self._cluster.statuses():
+                    if status is not None and status.id == node and status.last_applied >= index:
+                        return status
+                await asyncio.sleep(_POLL_S)
+
+    async def _wait_for_appends(self, *, more_than: int) -> None:
+        async with self._waiting_for("an acknowledgement"):
+            while self._workload.acknowledged <= more_than:  # noqa: ASYNC110 - counted elsewhere
+                await asyncio.sleep(_POLL_S)
+
+    @contextlib.asynccontextmanager
+    async def _waiting_for(self, what: str) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                yield
+        except TimeoutError as error:
+            raise DemoFailedError(
+                f"timed out after {_TIMEOUT_S:g} s while waiting for {what}"
+            ) from error
+
+    # ------------------------------------------------------------------ sampling
+
+    @contextlib.asynccontextmanager
+    async def _sampled(self) -> AsyncIterator[None]:
+        """Shows the state of the cluster until the steps end, then cancels the clients."""
+        sampler = asyncio.create_task(self._sample())
+        try:
+            yield
+        finally:
+            sampler.cancel()
+            self._workload.cancel()
+
+    async def _sample(self) -> None:
+        while True:
+            await self._show_sample()
+            await asyncio.sleep(_SAMPLE_S)
+
+    async def _show_sample(self) -> None:
+        statuses = await self._cluster.statuses()
+        now, acknowledged = self._loop.time(), self._workload.acknowledged
+        new = acknowledged - self._sampled_acknowledged
+        rate = new / max(now - self._sampled_at, _POLL_S)
+        self._sampled_at, self._sampled_acknowledged = now, acknowledged
+        running = self._cluster.running
+        nodes = [
+            NodeSample(member.id, member.id in running, status)
+            for member, status in zip(self._cluster.members, statuses, strict=True)
+        ]
+        self._display.show(Sample(now - self._begun_at, acknowledged, rate, nodes))
+
+    def _print(self, text: str) -> None:
+        self._display.print_event(self._loop.time() - self._begun_at, text)
+
+
+# ---------------------------------------------------------------------- the command
 
 
 @click.command()

@@ -1,7 +1,6 @@
 """What the demo shows, and the plain display for a file or a pipe."""
 
 from collections.abc import Sequence
-from types import TracebackType
 from typing import Protocol, Self
 
 import msgspec
@@ -12,17 +11,12 @@ _SAMPLE_INTERVAL_S = 1.0
 
 
 class NodeSample(msgspec.Struct, frozen=True):
-    """The state of one node at one point in time.
-
-    Attributes:
-        id: the id of the node.
-        is_running: whether its process is running.
-        status: None if the node does not reply.
-    """
+    """The state of one node at one point in time."""
 
     id: int
     is_running: bool
     status: NodeStatus | None
+    """None if the node does not reply."""
 
     @property
     def state(self) -> str:
@@ -33,18 +27,13 @@ class NodeSample(msgspec.Struct, frozen=True):
 
 
 class Sample(msgspec.Struct, frozen=True):
-    """The state of the cluster and its clients at one point in time.
-
-    Attributes:
-        at_s: seconds since the demo began.
-        acknowledged: appends so far.
-        rate: acknowledged appends per second since the last sample.
-        nodes: the samples of the nodes, ordered by id.
-    """
+    """The state of the cluster and its clients at one point in time."""
 
     at_s: float
+    """Seconds since the demo began."""
     acknowledged: int
     rate: float
+    """Acknowledged appends per second since the last sample."""
     nodes: Sequence[NodeSample]
 
 
@@ -57,12 +46,7 @@ class Display(Protocol):
 
     def __enter__(self) -> Self: ...
 
-    def __exit__(
-        self,
-        exception_type: type[BaseException] | None,
-        exception: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None: ...
+    def __exit__(self, *_: object) -> None: ...
 
 
 class PlainDisplay:
@@ -84,12 +68,7 @@ class PlainDisplay:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exception_type: type[BaseException] | None,
-        exception: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """Does nothing."""
 
 

@@ -1,6 +1,5 @@
 """The display for a terminal: events, and below them a table that is updated in place."""
 
-from types import TracebackType
 from typing import Self
 
 from rich.console import Console, Group
@@ -33,12 +32,7 @@ class LiveDisplay:
         self._live.start()
         return self
 
-    def __exit__(
-        self,
-        exception_type: type[BaseException] | None,
-        exception: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._live.stop()
 
 

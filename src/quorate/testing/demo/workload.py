@@ -22,21 +22,16 @@ APPEND_TIMEOUT_S = 15.0
 
 
 class KeyAppends(msgspec.Struct):
-    """The appends to one key, by the replies to them.
-
-    Attributes:
-        key: the key that is appended to.
-        sent: how many appends were started; they are numbered from 1.
-        acknowledged: the numbers of acknowledged appends.
-        unknown: the numbers of appends with an unknown outcome: executed once, or never.
-        refused: the numbers of appends that were reported as not executed.
-    """
+    """The numbers of the appends to one key, by the replies to them."""
 
     key: bytes
     sent: int = 0
+    """How many appends were started; they are numbered from 1."""
     acknowledged: list[int] = []
     unknown: list[int] = []
+    """Executed once, or never."""
     refused: list[int] = []
+    """Reported as not executed."""
 
     def element(self, number: int) -> bytes:
         """Returns the argument of the append with this number."""
@@ -44,11 +39,7 @@ class KeyAppends(msgspec.Struct):
 
 
 class Workload:
-    """Several Clerks, each with its own keys, and one append at a time for each key.
-
-    Args:
-        servers: the client addresses of the cluster.
-    """
+    """Several Clerks, each with its own keys, and one append at a time for each key."""
 
     def __init__(self, servers: Sequence[str]) -> None:
         self._servers = servers
@@ -117,19 +108,16 @@ class Workload:
 
 
 class WrongAppends(msgspec.Struct, frozen=True, kw_only=True):
-    """Counts of wrong appends.
-
-    Attributes:
-        lost: acknowledged, but not in the value.
-        doubled: in the value more than once.
-        misplaced: in the value after one with a greater number.
-        unexpected: in the value, but never sent or reported as not executed.
-    """
+    """Counts of wrong appends."""
 
     lost: int = 0
+    """Acknowledged, but not in the value."""
     doubled: int = 0
+    """In the value more than once."""
     misplaced: int = 0
+    """In the value after one with a greater number."""
     unexpected: int = 0
+    """In the value, but never sent or reported as not executed."""
 
     @property
     def is_clean(self) -> bool:
@@ -152,7 +140,6 @@ def verify(record: KeyAppends, value: bytes) -> WrongAppends:
 
 
 def total(tallies: Iterable[WrongAppends]) -> WrongAppends:
-    """Adds tallies."""
     rows = [msgspec.structs.astuple(tally) for tally in tallies]
     lost, doubled, misplaced, unexpected = map(sum, zip(*rows, strict=True))
     return WrongAppends(lost=lost, doubled=doubled, misplaced=misplaced, unexpected=unexpected)

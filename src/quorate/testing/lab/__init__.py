@@ -6,6 +6,6 @@ docs/internals/testing.md describes:
 * `raft/` is the suite for Raft (lab 2), `kv/` the one for the key/value service (lab 3). Each has
   its server, its harness and its tests. `suite.py` lists all tests.
 * `environment/` is what both run in: the course's network and persister, clock and printed lines.
-* `runner` runs one test, `jobs` runs many, `judgement` checks what clients saw, `record` saves
-  the outcomes, and `command` is `quorate lab`.
+* `runner` runs and judges one test, `jobs` runs many and saves their outcomes, and `command` is
+  `quorate lab`.
 """

@@ -11,10 +11,8 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import WholeNumber
 from quorate.cli.common.terminal import progress
-from quorate.testing.lab.environment.edition import SECOND_US, Edition
-from quorate.testing.lab.environment.world import Scenario
-from quorate.testing.lab.jobs import Job, Report, run_jobs
-from quorate.testing.lab.record import Record
+from quorate.testing.lab.environment.world import SECOND_US, Edition, Scenario
+from quorate.testing.lab.jobs import Job, Record, Report, run_jobs
 from quorate.testing.lab.runner import ClockKind, LabOutcome
 from quorate.testing.lab.suite import VARIANTS, choose
 

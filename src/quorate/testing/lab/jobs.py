@@ -1,4 +1,9 @@
-"""Runs many tests of the lab: on all cores in virtual time, one after another in real time."""
+"""Runs many tests of the lab: on all cores in virtual time, one after another in real time.
+
+A `Record` saves the outcomes, so that an interrupted run can be continued. Its file has one JSON
+object a line. An outcome is only valid for the code that produced it, so each line has a checksum
+of the code.
+"""
 
 import os
 from collections import deque
@@ -6,13 +11,24 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
 from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Self
 
 import msgspec
 
-from quorate.testing.checker.packed_history import pack
-from quorate.testing.lab.environment.edition import Edition
-from quorate.testing.lab.judgement import Judgement, judge, judge_packed
-from quorate.testing.lab.runner import ClockKind, LabOutcome, UnjudgedRun, run_scenario
+import quorate
+from quorate.codec import crc32c
+from quorate.testing.checker.history import pack
+from quorate.testing.lab.environment.world import Edition
+from quorate.testing.lab.runner import (
+    ClockKind,
+    Judgement,
+    LabOutcome,
+    UnjudgedRun,
+    judge,
+    judge_packed,
+    run_scenario,
+)
 from quorate.testing.lab.suite import find
 from quorate.testing.workers import prepare_worker, processes, run_on_all_cores
 
@@ -63,13 +79,7 @@ def run_one_after_another(
     play: Callable[[Job], UnjudgedRun],
     judge: Callable[[list[bytes]], Judgement] = judge_packed,
 ) -> Iterator[tuple[Job, LabOutcome]]:
-    """Runs jobs in this process, while a second process checks the histories of earlier ones.
-
-    Args:
-        jobs: the jobs to run, in order.
-        play: runs one job.
-        judge: checks the packed histories of one job.
-    """
+    """Runs jobs in this process, while a second process checks the histories of earlier ones."""
     with processes(1, _prepare_judge) as executor:
         unjudged: deque[tuple[Job, LabOutcome, Future[Judgement]]] = deque()
         for job in jobs:
@@ -112,3 +122,66 @@ def _play(job: Job, report: Report) -> UnjudgedRun:
 def _prepare_judge(lifeline: Connection) -> None:
     prepare_worker(lifeline)
     os.nice(_JUDGE_NICENESS)
+
+
+# ---------------------------------------------------------------------- the record
+
+
+class _Line(msgspec.Struct, frozen=True):
+    code: str
+    job: Job
+    outcome: LabOutcome
+
+
+_encoder = msgspec.json.Encoder()
+_decoder = msgspec.json.Decoder(_Line)
+
+
+def _code_checksum() -> str:
+    """Returns a checksum of all modules of this package."""
+    package = Path(quorate.__file__).parent
+    checksum = 0
+    for path in sorted(package.rglob("*.py")):
+        name = path.relative_to(package).as_posix().encode()
+        checksum = crc32c.extend(checksum, name + b"\0" + path.read_bytes())
+    return f"{checksum:08x}"
+
+
+class Record:
+    """A file of outcomes. Each new outcome is appended at once.
+
+    Raises:
+        ValueError: the file has other contents.
+        OSError: the file cannot be read or written.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.done: dict[Job, LabOutcome] = {}
+        """The outcomes that this code has produced."""
+        self._code = _code_checksum()
+        if path.exists():
+            self._read(path)
+        self._file = path.open("ab")
+
+    def _read(self, path: Path) -> None:
+        for line in path.read_bytes().splitlines(keepends=True):
+            if not line.endswith(b"\n"):  # an interruption cut it off
+                with path.open("r+b") as file:
+                    file.truncate(path.stat().st_size - len(line))
+                return
+            try:
+                entry = _decoder.decode(line)
+            except msgspec.DecodeError as error:
+                raise ValueError(f"{path} is no record of `quorate lab`: {error}") from error
+            if entry.code == self._code:
+                self.done[entry.job] = entry.outcome
+
+    def add(self, job: Job, outcome: LabOutcome) -> None:
+        self._file.write(_encoder.encode(_Line(self._code, job, outcome)) + b"\n")
+        self._file.flush()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._file.close()

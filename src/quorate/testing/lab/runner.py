@@ -1,19 +1,29 @@
-"""Runs one test of the lab, in virtual or in real time.
+"""Runs one test of the lab, in virtual or in real time, and judges what its clients saw.
 
-What its clients saw is checked afterwards (`judgement`), since that takes processor time.
+The check for linearizability takes processor time, so it is a step of its own after the test.
 """
 
 import enum
+import tempfile
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import Self
 
 import msgspec
 
 from quorate.client.core.errors import ClerkError
-from quorate.testing.checker import Operation
+from quorate.testing.checker import KeyVerdict, Operation, Outcome, check
+from quorate.testing.checker.explanation import explained, render
+from quorate.testing.checker.history import unpack
 from quorate.testing.lab.environment.costs import NOTHING, VIRTUAL
-from quorate.testing.lab.environment.edition import SECOND_US, Edition, PartResult
-from quorate.testing.lab.environment.world import CheckFailedError, LabWorld, Scenario
+from quorate.testing.lab.environment.world import (
+    SECOND_US,
+    CheckFailedError,
+    Edition,
+    LabWorld,
+    PartResult,
+    Scenario,
+)
 from quorate.testing.simulator.machines.scheduler import RealTime, Scheduler, VirtualTime
 from quorate.testing.simulator.machines.tasks import Tasks
 from quorate.testing.simulator.violations import LivenessError
@@ -30,47 +40,37 @@ class ClockKind(enum.StrEnum):
 
 
 class LabOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The outcome of one run of one test.
-
-    Attributes:
-        name: the name of the scenario.
-        variant: the variant of the scenario.
-        seed: the seed of the run.
-        lines: what the course prints, in order.
-        results: the measurements of the passed parts.
-        failure: the failed check in the course's words; None if the test has passed.
-        details: the traceback of a failed assertion, or where a history broke; empty if one of the
-            course's checks has failed.
-        duration_us: its duration on the test's own clock.
-        trace: a checksum of all calls and replies, equal for two runs of one seed; 0 in real time.
-        judged: how many operations of clients were found linearizable.
-        largest_raft_state: the most bytes of Raft state that a size check has found on a server;
-            0 if the test does not check sizes.
-    """
+    """The outcome of one run of one test."""
 
     name: str
     variant: str
     seed: int
     lines: list[str]
+    """What the course prints, in order."""
     results: list[PartResult]
     failure: str | None
+    """The failed check in the course's words; None if the test has passed."""
     details: str
+    """The traceback of a failed assertion, or where a history broke; empty if one of the course's
+    checks has failed."""
     duration_us: int
+    """Its duration on the test's own clock."""
     trace: int
+    """A checksum of all calls and replies, equal for two runs of one seed; 0 in real time."""
     judged: int = 0
+    """How many operations of clients were found linearizable."""
     largest_raft_state: int = 0
+    """The most bytes of Raft state that a size check has found on a server; 0 if the test does not
+    check sizes."""
 
 
 class UnjudgedRun(msgspec.Struct, frozen=True, kw_only=True):
-    """A run that has ended, but whose histories are still to be checked.
-
-    Attributes:
-        outcome: preliminary: the histories may turn it into a failure.
-        histories: what the clients did; empty if the run has failed.
-    """
+    """A run that has ended, but whose histories are still to be checked."""
 
     outcome: LabOutcome
+    """Preliminary: the histories may turn it into a failure."""
     histories: list[list[Operation]]
+    """What the clients did; empty if the run has failed."""
 
 
 def run_scenario(
@@ -84,10 +84,6 @@ def run_scenario(
     """Runs one test to its end, without checking its histories.
 
     Args:
-        scenario: the test.
-        seed: decides everything random.
-        clock: virtual or real.
-        edition: the edition of the course.
         report: is called with each line of the course as soon as it is printed.
 
     Raises:
@@ -143,3 +139,65 @@ def run_scenario(
 async def _fail_if_hung(world: LabWorld) -> None:
     await world.tasks.sleep(HUNG_AFTER_US)
     raise CheckFailedError("test hung: it did not end within 600 seconds")
+
+
+# ---------------------------------------------------------------------- judging the histories
+
+_FAILURES = {
+    Outcome.ILLEGAL: "history is not linearizable",
+    # Stricter than the course, where a history that is not decided in time passes.
+    Outcome.UNKNOWN: "linearizability check reached its limit",
+}
+
+
+class Judgement(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of checking all histories of one run."""
+
+    operations: int
+    failure: str | None
+    """The failure in the course's words; None if all histories are linearizable."""
+    details: str
+    """Where the first history that is not linearizable broke, in lines."""
+
+    @classmethod
+    def on(
+        cls,
+        histories: Iterable[list[Operation]],
+        describe: Callable[[KeyVerdict], str] = explained,
+    ) -> Self:
+        """Checks the histories one by one, up to the first that is not linearizable."""
+        operations = 0
+        for history in histories:
+            operations += len(history)
+            verdict = check(history)
+            if verdict.worst is not None:
+                return cls(
+                    operations=operations,
+                    failure=_FAILURES[verdict.outcome],
+                    details=describe(verdict.worst),
+                )
+        return cls(operations=operations, failure=None, details="")
+
+    def applied_to(self, outcome: LabOutcome) -> LabOutcome:
+        """Returns the final outcome of the run."""
+        if self.failure is None:
+            return msgspec.structs.replace(outcome, judged=self.operations)
+        return msgspec.structs.replace(outcome, failure=self.failure, details=self.details)
+
+
+def judge(histories: Iterable[list[Operation]]) -> Judgement:
+    """Checks the histories of one run, and draws one that is not linearizable on a web page."""
+    return Judgement.on(histories, _explained_with_page)
+
+
+def judge_packed(histories: Iterable[bytes]) -> Judgement:
+    """Checks histories that another process has packed."""
+    return judge(map(unpack, histories))
+
+
+def _explained_with_page(verdict: KeyVerdict) -> str:
+    with tempfile.NamedTemporaryFile(
+        "w", encoding="utf-8", prefix="quorate-lab-", suffix=".html", delete=False
+    ) as page:
+        page.write(render(verdict))
+    return f"{explained(verdict)}\ninfo: wrote history visualization to {page.name}"

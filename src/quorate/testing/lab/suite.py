@@ -9,16 +9,9 @@ import msgspec
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER
 from quorate.testing.lab.environment.world import LabWorld, Scenario
-from quorate.testing.lab.kv import promises, specific
-from quorate.testing.lab.kv.generic import GenericTest
-from quorate.testing.lab.kv.specific import MAX_RAFT_STATE
-from quorate.testing.lab.raft import (
-    agreement,
-    durability,
-    elections,
-    persistence,
-    snapshots,
-)
+from quorate.testing.lab.kv import course, promises
+from quorate.testing.lab.kv.course import MAX_RAFT_STATE, GenericTest
+from quorate.testing.lab.raft import agreement, durability, persistence
 
 VARIANTS = {
     "figure2": "Raft as in Figure 2 of the paper",
@@ -43,9 +36,9 @@ FIGURE_2 = Settings(election_timeout_us=300_000, pre_vote=False, check_quorum=Fa
 RaftTest = Callable[[LabWorld, Settings], Coroutine[Any, Any, None]]
 
 _RAFT_TESTS: tuple[tuple[str, RaftTest], ...] = (
-    ("TestInitialElection2A", elections.initial_election),
-    ("TestReElection2A", elections.reelection),
-    ("TestManyElections2A", elections.many_elections),
+    ("TestInitialElection2A", agreement.initial_election),
+    ("TestReElection2A", agreement.reelection),
+    ("TestManyElections2A", agreement.many_elections),
     ("TestBasicAgree2B", agreement.basic_agree),
     ("TestRPCBytes2B", agreement.rpc_bytes),
     ("TestFollowerFailure2B", agreement.progressive_failure),
@@ -73,12 +66,12 @@ _RAFT_TESTS: tuple[tuple[str, RaftTest], ...] = (
     ("TestSlowLeader2C", durability.slow_leader),
     ("TestSlowTruncation2C", durability.slow_truncation),
     ("TestOvertakenAppends2C", durability.overtaken_appends),
-    ("TestSnapshotBasic2D", snapshots.basic),
-    ("TestSnapshotInstall2D", snapshots.install),
-    ("TestSnapshotInstallUnreliable2D", snapshots.install_unreliable),
-    ("TestSnapshotInstallCrash2D", snapshots.install_crash),
-    ("TestSnapshotInstallUnCrash2D", snapshots.install_unreliable_crash),
-    ("TestSnapshotAllCrash2D", snapshots.all_crash),
+    ("TestSnapshotBasic2D", persistence.snapshot_basic),
+    ("TestSnapshotInstall2D", persistence.install),
+    ("TestSnapshotInstallUnreliable2D", persistence.install_unreliable),
+    ("TestSnapshotInstallCrash2D", persistence.install_crash),
+    ("TestSnapshotInstallUnCrash2D", persistence.install_unreliable_crash),
+    ("TestSnapshotAllCrash2D", persistence.all_crash),
 )
 
 
@@ -123,11 +116,11 @@ _random_keys = partial(
 
 _KV_TESTS: tuple[tuple[str, GenericTest | KvTestFunction], ...] = (
     ("TestBasic3A", _part_a(clients=1)),
-    ("TestSpeed3A", partial(specific.speed, part="3A", max_raft_state=NEVER)),
+    ("TestSpeed3A", partial(course.speed, part="3A", max_raft_state=NEVER)),
     ("TestConcurrent3A", _part_a(clients=5)),
     ("TestUnreliable3A", _part_a(clients=5, unreliable=True)),
-    ("TestUnreliableOneKey3A", specific.unreliable_one_key),
-    ("TestOnePartition3A", specific.one_partition),
+    ("TestUnreliableOneKey3A", course.unreliable_one_key),
+    ("TestOnePartition3A", course.one_partition),
     ("TestManyPartitionsOneClient3A", _part_a(clients=1, partitions=True)),
     ("TestManyPartitionsManyClients3A", _part_a(clients=5, partitions=True)),
     ("TestPersistOneClient3A", _part_a(clients=1, crash=True)),
@@ -142,9 +135,9 @@ _KV_TESTS: tuple[tuple[str, GenericTest | KvTestFunction], ...] = (
         "TestPersistPartitionUnreliableLinearizable3A",
         _random_keys(part="3A", max_raft_state=NEVER),
     ),
-    ("TestSnapshotRPC3B", specific.install_snapshot),
-    ("TestSnapshotSize3B", specific.snapshot_size),
-    ("TestSpeed3B", partial(specific.speed, part="3B", max_raft_state=MAX_RAFT_STATE)),
+    ("TestSnapshotRPC3B", course.install_snapshot),
+    ("TestSnapshotSize3B", course.snapshot_size),
+    ("TestSpeed3B", partial(course.speed, part="3B", max_raft_state=MAX_RAFT_STATE)),
     ("TestSnapshotRecover3B", _part_b(clients=1, crash=True)),
     ("TestSnapshotRecoverManyClients3B", _part_b(clients=20, crash=True)),
     ("TestSnapshotUnreliable3B", _part_b(clients=5, unreliable=True)),

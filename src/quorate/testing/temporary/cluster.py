@@ -1,22 +1,37 @@
-"""`TemporaryCluster`: real nodes for the length of a `with` block."""
+"""`TemporaryCluster` and its nodes: real processes for the length of a `with` block.
 
+Their methods block. Each passes its work to the `Supervisor`, on an event loop in another thread.
+"""
+
+import asyncio
 import contextlib
+import os
 import shlex
 import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import threading
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, Self, TypeVar
+
+import uvloop
 
 from quorate.client.clerk.blocking import Clerk
-from quorate.raft.configuration import MAX_MEMBERS
-from quorate.testing.temporary.loop_thread import LoopThread
-from quorate.testing.temporary.node import TemporaryNode
+from quorate.client.core.settings import ClerkSettings
+from quorate.protocol.addresses import parse_address
+from quorate.raft.configuration import MAX_MEMBERS, NodeId
 from quorate.testing.temporary.supervisor import TIMEOUT_S, Supervisor
 
 if TYPE_CHECKING:
+    from redis import Redis as PlainRedis
+
     from quorate.client.redis_py.blocking import Redis
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+
+_TAIL_LINES = 20
 
 _OWN_OPTIONS = frozenset(
     {"--id", "--data-dir", "--client", "--peer", "--member", "--listen-client", "--listen-peer"}
@@ -28,11 +43,88 @@ _QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "50")
 """For a single node, which waits for one election timeout at its start."""
 
 
-class _StartedCluster(NamedTuple):
-    supervisor: Supervisor
-    loop: LoopThread
-    nodes: tuple[TemporaryNode, ...]
-    resources: contextlib.ExitStack
+class TemporaryNode:
+    """A node of a `TemporaryCluster`. A method that does not fit its state raises `RuntimeError`.
+
+    Attributes:
+        id: 1, 2, 3, ...
+        host: the host for clients.
+        port: the port for clients; it stays the same when the node starts again.
+        address: `HOST:PORT`.
+        url: `redis://HOST:PORT`, for redis-py, Celery and any other client.
+    """
+
+    def __init__(
+        self,
+        node: NodeId,
+        supervisor: Supervisor,
+        loop: "_LoopThread",
+        client_closers: list[Callable[[], object]],
+    ) -> None:
+        self.id = node
+        self.address = supervisor.members[node].client
+        self.host, self.port = parse_address(self.address)
+        self.url = f"redis://{self.address}"
+        self._supervisor = supervisor
+        self._loop = loop
+        self._client_closers = client_closers
+
+    def __repr__(self) -> str:
+        return f"<TemporaryNode {self.id} at {self.address}>"
+
+    # ------------------------------------------------------------------ clients
+
+    def clerk(self) -> Clerk:
+        """Returns a `Clerk` that uses only this node, and is closed for you."""
+        clerk = Clerk(self.address, settings=ClerkSettings(learns_servers=False))
+        self._client_closers.append(clerk.close)
+        return clerk
+
+    def redis(self, **options: Any) -> "PlainRedis":  # noqa: ANN401 - those of redis-py
+        """Returns a plain `redis.Redis` that uses only this node, and is closed for you."""
+        from redis import Redis  # noqa: PLC0415 - an optional package
+
+        client = Redis(self.host, self.port, **options)
+        self._client_closers.append(client.close)
+        return client
+
+    # ------------------------------------------------------------------ the process
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has a process, which may be paused."""
+        return self._loop.call(self._supervisor.is_running, self.id)
+
+    def kill(self) -> None:
+        """Ends the process with SIGKILL, as in a crash."""
+        self._loop.call(self._supervisor.kill, self.id)
+
+    def stop(self) -> None:
+        """Ends the process with SIGTERM, as in a deployment: a leader hands over first."""
+        self._loop.call(self._supervisor.stop, self.id)
+
+    def start(self) -> None:
+        """Starts the node again with its data. If it is part of a majority, waits for a leader."""
+        self._loop.call(self._supervisor.start, self.id)
+
+    def pause(self) -> None:
+        """Freezes the process with SIGSTOP: its connections stay open, and nothing answers."""
+        self._loop.call(self._supervisor.pause, self.id)
+
+    def resume(self) -> None:
+        """Lets a paused process continue."""
+        self._loop.call(self._supervisor.resume, self.id)
+
+    def log(self) -> str:
+        """Returns what the node has logged since the cluster was started or last made `fresh`."""
+        return self._loop.call(self._supervisor.log, self.id)
+
+    def report(self) -> str:
+        """Returns the node's state and the end of its log, as a failed test shows them."""
+        state = self._loop.call(self._supervisor.describe, self.id)
+        lines = self.log().splitlines()[-_TAIL_LINES:]
+        heading = "its log ends with:" if lines else "it has logged nothing"
+        return "\n    ".join([f"Quorate {state}, at {self.address}; {heading}", *lines])
 
 
 class TemporaryCluster:
@@ -81,7 +173,7 @@ class TemporaryCluster:
             folder = tempfile.TemporaryDirectory(prefix="quorate-", dir=self._parent_dir)
             directory = Path(stack.enter_context(folder)).absolute()
             supervisor = Supervisor(directory, self._size, self._serve_options)
-            loop = stack.enter_context(contextlib.closing(LoopThread()))
+            loop = stack.enter_context(contextlib.closing(_LoopThread()))
             loop.call(supervisor.open_proxies)
             stack.callback(loop.call, supervisor.close)
             stack.callback(self._close_clients, keep=0)
@@ -111,7 +203,7 @@ class TemporaryCluster:
                 self._started = None
 
     @property
-    def _running(self) -> _StartedCluster:
+    def _running(self) -> "_StartedCluster":
         if self._started is None:
             raise RuntimeError(
                 "the cluster does not run: use it inside `with TemporaryCluster() as cluster:`"
@@ -239,3 +331,56 @@ def _parse_options(given: str | Iterable[str | int | PathLike[str]]) -> list[str
                 "from serve_options. To test logins, add a user with ACL SETUSER"
             )
     return options
+
+
+class _LoopThread:
+    """Keeps a cluster's proxies running, whatever the test and its own event loop do.
+
+    The loop is uvloop's, because its timers keep running in a test that freezes Python's clocks.
+    """
+
+    def __init__(self) -> None:
+        self._pid = os.getpid()
+        self._loop = uvloop.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="quorate", daemon=True)
+        self._thread.start()
+
+    def call(
+        self,
+        function: Callable[Arguments, Coroutine[Any, Any, Result]],
+        *arguments: Arguments.args,
+        **options: Arguments.kwargs,
+    ) -> Result:
+        """Runs a coroutine function on the loop, and waits for its result."""
+        if self._loop.is_closed():
+            raise RuntimeError("the cluster has ended: use it only inside its `with` block")
+        if os.getpid() != self._pid:
+            raise RuntimeError(
+                "only the process that started a cluster can control it: pass its addresses to a "
+                "forked process"
+            )
+        future = asyncio.run_coroutine_threadsafe(function(*arguments, **options), self._loop)
+        try:
+            return future.result()
+        finally:
+            future.cancel()  # after Ctrl-C, or the time limit of a test
+
+    def close(self) -> None:
+        self.call(_cancel_other_tasks)
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
+
+
+async def _cancel_other_tasks() -> None:
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+class _StartedCluster(NamedTuple):
+    supervisor: Supervisor
+    loop: _LoopThread
+    nodes: tuple[TemporaryNode, ...]
+    resources: contextlib.ExitStack

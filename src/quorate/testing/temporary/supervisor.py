@@ -1,25 +1,33 @@
-"""Runs the processes and proxies of a `TemporaryCluster`, and keeps track of their faults."""
+"""Runs the nodes of a `TemporaryCluster`, keeps track of their faults, and cleans them.
+
+Between two tests, ordinary commands remove what the first has left. Only if that is impossible is
+a new cluster founded, at the same addresses.
+"""
 
 import asyncio
+import contextlib
 import os
 import shutil
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+from typing import Any, NamedTuple, Self
 
+from quorate.client.connection.access import ANONYMOUS
 from quorate.client.connection.ask import (
     AccessRefusedError,
     NoAnswerError,
+    ServerConnection,
     leader_among,
     read_status,
 )
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
 from quorate.runtime.net.local_ports import free_ports
 from quorate.testing.proxies import Proxies
-from quorate.testing.temporary.cleaning import CleanState
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
@@ -53,7 +61,7 @@ class Supervisor:
         self._serve_options = serve_options
         self._local = self._new_local_cluster(file)
         self._proxies = Proxies(file.members)
-        self._clean_state: CleanState | None = None
+        self._clean_state: _CleanState | None = None
         self._groups = [set(self.members)]  # only nodes of one group reach each other
         self._paused: set[NodeId] = set()
         self._ended: dict[NodeId, str] = {}  # how each node that does not run has ended
@@ -68,7 +76,7 @@ class Supervisor:
         """Starts all nodes of a new cluster, and waits until they serve."""
         await self.start(*self.members)
         try:
-            self._clean_state = await CleanState.read(self._local.servers)
+            self._clean_state = await _CleanState.read(self._local.servers)
         except NoAnswerError as error:
             raise LocalClusterError(f"the new cluster does not serve: {error}") from None
 
@@ -290,3 +298,87 @@ class Supervisor:
 
     def _faults(self) -> str:
         return "; ".join(map(self._describe, self.members))
+
+
+# ---------------------------------------------------------------------- cleaning
+
+_COMMAND_TIMEOUT_S = 10.0
+_OPEN_USER = (b"reset", b"on", b"nopass", b"~*", b"&*", b"+@all")
+
+
+class _CleanState(NamedTuple):
+    """The settings and users of a new cluster. Its coroutines raise `NoAnswerError`."""
+
+    settings: dict[str, dict[bytes, bytes]]
+    """By client address, the result of `CONFIG GET *`."""
+    users: list[bytes]
+    """The result of `ACL LIST`."""
+
+    @classmethod
+    async def read(cls, servers: Sequence[str]) -> Self:
+        """Reads the state of a cluster that no client has used yet."""
+        settings, users = {}, []
+        for server in servers:
+            async with _connected(server) as node:
+                await _call(node, b"FLUSHALL")  # the first write sets the default of `maxmemory`
+                settings[server] = await _read_settings(node)
+                users = await _call(node, b"ACL", b"LIST")
+        return cls(settings, users)
+
+    async def restore(self) -> None:
+        """Ends all connections; removes data, feeds, scripts, functions, users and statistics."""
+        async with contextlib.AsyncExitStack() as stack:
+            nodes = [await stack.enter_async_context(_connected(at)) for at in self.settings]
+            await self._restore_users(nodes[0])
+            for node in nodes:
+                await _call(node, b"CLIENT", b"KILL", b"SKIPME", b"YES")
+            # Through every node: only a node's own writes are sure to follow those that it holds.
+            for node, settings in zip(nodes, self.settings.values(), strict=True):
+                await _call(node, b"FLUSHALL")
+                await _restore_settings(node, settings)
+            for stream, *_ in await _call(nodes[0], b"QUORATE.FEED", b"LIST"):
+                await _call(nodes[0], b"QUORATE.FEED", b"DEL", stream)
+            await _call(nodes[0], b"SCRIPT", b"FLUSH")
+            await _call(nodes[0], b"FUNCTION", b"FLUSH")
+            for node in nodes:
+                await _call(node, b"ACL", b"LOG", b"RESET")
+                await _call(node, b"SLOWLOG", b"RESET")
+                await _call(node, b"LATENCY", b"RESET")
+                await _call(node, b"CONFIG", b"RESETSTAT")
+
+    async def _restore_users(self, node: ServerConnection) -> None:
+        if await _call(node, b"ACL", b"LIST") == self.users:
+            return
+        await _call(node, b"ACL", b"SETUSER", b"default", *_OPEN_USER)
+        for name in await _call(node, b"ACL", b"USERS"):
+            if name != b"default":
+                await _call(node, b"ACL", b"DELUSER", name)
+
+
+async def _restore_settings(node: ServerConnection, wanted: dict[bytes, bytes]) -> None:
+    present = await _read_settings(node)
+    for name, value in wanted.items():
+        if present[name] != value:
+            await _call(node, b"CONFIG", b"SET", name, value)
+
+
+async def _read_settings(node: ServerConnection) -> dict[bytes, bytes]:
+    reply = await _call(node, b"CONFIG", b"GET", b"*")
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+@contextlib.asynccontextmanager
+async def _connected(server: str) -> AsyncIterator[ServerConnection]:
+    with contextlib.closing(
+        ServerConnection(server, ANONYMOUS, timeout_s=_COMMAND_TIMEOUT_S)
+    ) as node:
+        await node.open()
+        yield node
+
+
+async def _call(node: ServerConnection, *command: bytes) -> Any:  # noqa: ANN401 - by command
+    node.submit(*command)
+    reply = await node.next_reply()
+    if isinstance(reply, ErrorReply):
+        raise NoAnswerError(f"{command[0].decode()} has failed: {reply}")
+    return reply

@@ -1,4 +1,8 @@
-"""The clients that write and read while faults are injected: AsyncClerks, Clerks and redis-py."""
+"""The clients that write and read while faults are injected: AsyncClerks, Clerks and redis-py.
+
+Most call single keys, as the `HistoryRecorder` chooses. A `TransactingClient` uses a few keys at
+once, and keeps a history of its own, which must be strictly serializable.
+"""
 
 import asyncio
 import contextlib
@@ -6,10 +10,12 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import redis
 import redis.exceptions
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
@@ -25,15 +31,14 @@ from quorate.client.core.errors import (
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.testing.checker import Kind
-from quorate.testing.checker.transactions import check_transactions
+from quorate.testing.checker.transactions import Executed, check_transactions
 from quorate.testing.torture.history import CallStatus, ClientCall, HistoryRecorder
-from quorate.testing.torture.transactions import CLIENTS as TRANSACTING_CLIENTS
-from quorate.testing.torture.transactions import TransactingClient
 
 ASYNC_CLERKS = 3
 TASKS_PER_ASYNC_CLERK = 6
 CLERKS = 2
 REDIS_CLIENTS = 4
+TRANSACTING_CLIENTS = 3
 MEAN_PAUSE_S = 0.02
 """The average pause between two calls of a client."""
 CLERK_TIMEOUTS_S = (0.3, 1.0, 5.0)
@@ -55,13 +60,7 @@ _UNEXPECTED = (CommandError, TooManyCallsError, TooManySessionsError, SessionMis
 
 
 class ClientPool:
-    """All clients, from `start()` to `stop()`.
-
-    Args:
-        servers: the client addresses of the nodes.
-        recorder: chooses and records the calls.
-        rng: chooses pauses, timeouts and nodes.
-    """
+    """All clients, from `start()` to `stop()`."""
 
     def __init__(
         self, servers: Sequence[str], recorder: HistoryRecorder, rng: random.Random
@@ -137,6 +136,10 @@ class ClientPool:
         return random.Random(self._rng.random())
 
 
+def _pause_s(rng: random.Random) -> float:
+    return rng.uniform(0, 2 * MEAN_PAUSE_S)
+
+
 def _run_in_thread(work: Callable[[], None]) -> asyncio.Future[None]:
     """Runs work in a daemon thread: unlike an executor's, it cannot block the program's exit."""
     loop = asyncio.get_running_loop()
@@ -171,11 +174,6 @@ class ClerkCalls:
 
     After an append of unknown outcome, the client reads the key through the same Clerk. This shows
     whether the append was executed, and the answer is final (see `OutcomeUnknownError`).
-
-    Args:
-        name: the client's name.
-        recorder: chooses and records the calls.
-        rng: chooses pauses and timeouts.
     """
 
     def __init__(self, name: str, recorder: HistoryRecorder, rng: random.Random) -> None:
@@ -185,7 +183,7 @@ class ClerkCalls:
         self._unknown: ClientCall | None = None
 
     def pause_s(self) -> float:
-        return self._rng.uniform(0, 2 * MEAN_PAUSE_S)
+        return _pause_s(self._rng)
 
     def next_call(self) -> tuple[ClientCall, float]:
         """Returns the next call and its timeout in seconds."""
@@ -301,12 +299,6 @@ class RedisClient:
     By default, redis-py sends a command again, up to ten times, when its connection breaks or has
     been silent for 5 seconds. Each time counts as a command of its own, so it is recorded just
     before it is sent. The client stays with a node until a call fails.
-
-    Args:
-        servers: the client addresses of the nodes.
-        name: the client's name.
-        recorder: chooses and records the calls.
-        rng: chooses pauses and nodes.
     """
 
     def __init__(
@@ -325,7 +317,7 @@ class RedisClient:
                 client.connection_pool.connection_class = partial(
                     _RecordingConnection, on_send=self._record_send
                 )
-                while not stopping.wait(self._rng.uniform(0, 2 * MEAN_PAUSE_S)):
+                while not stopping.wait(_pause_s(self._rng)):
                     if not self._execute(client):
                         break
 
@@ -356,3 +348,163 @@ class RedisClient:
         if code != ("UNAVAILABLE" if call.kind is Kind.GET else "UNKNOWN"):
             self._recorder.unexpected_errors.append(f"{self._name}: {error}")
         return CallStatus.UNKNOWN
+
+
+# ---------------------------------------------------------------------- clients with transactions
+
+_KEYS = ("transactions: red", "transactions: green", "transactions: blue")
+_COUNTER = "transactions: count"
+_TRANSACTION_TIMEOUT_S = 10
+_LONG_TTL_S = 10**7
+"""Some keys have a time to live, which does not end during the test."""
+_LEASE_MS = 200
+_HAS_CHANGED = "Watched variable changed"
+_NOT_EXECUTED = ("NOTEXECUTED", "NOTLEADER", "UNAVAILABLE")
+
+
+class TransactingClient:
+    """A client of redis-py that executes transactions, one at a time.
+
+    It reads, writes and counts between `MULTI` and `EXEC`, or watches what it has read, or compares
+    a value and sets it. In between it renews a *lease*: a key of its own that soon expires. It
+    never sends anything again by itself, since that would count twice.
+    """
+
+    def __init__(self, servers: Sequence[str], name: str, rng: random.Random) -> None:
+        self.history: list[Executed] = []
+        """The transactions that were executed, or may have been."""
+        self.expired_leases: set[str] = set()
+        """The values of the leases that it has seen expire."""
+        self.unexpected_errors: list[str] = []
+        """Errors that no fault explains."""
+        self._servers = servers
+        self.name = name
+        self._rng = rng
+        self._rounds = 0
+        self._begun = 0
+        self._read: dict[str, str | None] = {}
+        self._written: dict[str, str] = {}
+        self._counts = False
+        self._lease: str | None = None
+
+    def run(self, stopping: threading.Event) -> None:
+        """Executes transactions until it is stopped; after a failure, on another node."""
+        while not stopping.wait(_pause_s(self._rng)):
+            host, port = parse_address(self._rng.choice(self._servers))
+            retry = Retry(NoBackoff(), 0)
+            with redis.Redis(
+                host,
+                port,
+                retry=retry,
+                socket_timeout=_TRANSACTION_TIMEOUT_S,
+                decode_responses=True,
+            ) as client:
+                while self._execute(client) and not stopping.wait(_pause_s(self._rng)):
+                    pass
+
+    def _execute(self, client: redis.Redis) -> bool:
+        """Executes one transaction. Returns whether this node still answers."""
+        self._rounds += 1
+        self._read, self._written, self._counts = {}, {}, False
+        act = self._rng.choice(
+            (self._all_at_once, self._watch, self._compare, self._look, self._renew_lease)
+        )
+        try:
+            act(client)
+        except redis.exceptions.WatchError as error:
+            # redis-py raises it too if the connection was lost, perhaps after `EXEC` was executed.
+            if not str(error).startswith(_HAS_CHANGED):
+                self._note(None)
+                return False
+        except redis.exceptions.ExecAbortError:
+            pass  # nothing was executed
+        except redis.exceptions.ResponseError as error:
+            if not str(error).startswith(_NOT_EXECUTED):
+                self._note(None)
+                if not str(error).startswith("UNKNOWN"):
+                    self.unexpected_errors.append(f"{self.name}: {error}")
+        except (redis.exceptions.ConnectionError, redis.exceptions.TimeoutError):
+            self._note(None)
+            return False
+        return True
+
+    # ------------------------------------------------------------------ kinds of transactions
+
+    def _draw_keys(self) -> list[str]:
+        return self._rng.sample(_KEYS, self._rng.randrange(1, len(_KEYS) + 1))
+
+    def _write(self, client: redis.Redis, keys: list[str]) -> None:
+        """Queues new values for some of these keys."""
+        value = f"{self.name}.{self._rounds}"
+        self._written = dict.fromkeys(keys[: self._rng.randrange(1, len(keys) + 1)], value)
+        for key, value in self._written.items():
+            client.set(key, value, ex=self._rng.choice((None, _LONG_TTL_S)))
+
+    def _all_at_once(self, client: redis.Redis) -> None:
+        keys = self._draw_keys()
+        with client.pipeline() as pipeline:
+            for key in keys:
+                pipeline.get(key)
+            self._write(pipeline, keys)
+            pipeline.incr(_COUNTER)
+            self._counts = True
+            self._begun = monotonic_us()
+            replies = pipeline.execute()
+        self._read = dict(zip(keys, replies, strict=False))
+        self._note(monotonic_us(), {_COUNTER: replies[-1]})
+
+    def _watch(self, client: redis.Redis) -> None:
+        keys = self._draw_keys()
+        with client.pipeline() as pipeline:
+            pipeline.watch(*keys)  # type: ignore[no-untyped-call]
+            self._read = {key: pipeline.get(key) for key in keys}  # type: ignore[misc]
+            pipeline.multi()
+            self._write(pipeline, keys)
+            self._begun = monotonic_us()
+            pipeline.execute()
+        self._note(monotonic_us())
+
+    def _compare(self, client: redis.Redis) -> None:
+        key = self._rng.choice(_KEYS)
+        old = client.get(key)
+        self._read = {key: old}  # type: ignore[dict-item]
+        value = f"{self.name}.{self._rounds}"
+        condition = ("NX",) if old is None else ("IFEQ", old)
+        self._begun = monotonic_us()
+        self._written = {key: value}
+        if client.execute_command("SET", key, value, *condition) is not None:  # type: ignore[no-untyped-call]
+            self._note(monotonic_us())
+
+    def _look(self, client: redis.Redis) -> None:
+        self._begun = monotonic_us()
+        values = client.mget(_KEYS)
+        self._read = dict(zip(_KEYS, values, strict=True))  # type: ignore[arg-type]
+        self._note(monotonic_us())
+
+    def _renew_lease(self, client: redis.Redis) -> None:
+        """Takes a new lease if the last one has expired. No node may show an expired one again."""
+        key = f"lease: {self.name}"
+        lease = cast("str | None", client.get(key))
+        if lease in self.expired_leases:
+            self.unexpected_errors.append(f"{self.name}: the expired lease {lease} is back")
+        if self._lease is not None and self._lease != lease:
+            self.expired_leases.add(self._lease)
+        self._lease = lease
+        if lease is None:
+            client.set(key, self._rounds, nx=True, px=_LEASE_MS)
+
+    def _note(self, ended: int | None, counted: dict[str, int] | None = None) -> None:
+        """Adds the transaction to the history, unless nothing of it was sent."""
+        if ended is None and not self._written:
+            return
+        self.history.append(
+            Executed(
+                client=self.name,
+                begun=self._begun,
+                ended=ended,
+                read=self._read,
+                written=self._written,
+                counted=counted or {},
+                counting=(_COUNTER,) if self._counts and not counted else (),
+            )
+        )

@@ -17,7 +17,7 @@ from quorate.cli.common.parameters import Directory, Seconds, WholeNumber
 from quorate.client.drivers.notices import silence_notices
 from quorate.runtime.files.directories import temporary_folder
 from quorate.server.process.output import write_output_in_background
-from quorate.testing.checker.page import render as render_history
+from quorate.testing.checker.explanation import render as render_history
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 
@@ -63,8 +63,12 @@ def torture(
     if page is not None:
         page.touch()  # fails now if the file cannot be written, not after the run
     # Imported here, because the other commands work without redis-py.
-    from quorate.testing.torture.report import render_page, render_text  # noqa: PLC0415
-    from quorate.testing.torture.results import TortureResult, TortureSettings  # noqa: PLC0415
+    from quorate.testing.torture.report import (  # noqa: PLC0415
+        TortureResult,
+        TortureSettings,
+        render_page,
+        render_text,
+    )
     from quorate.testing.torture.runner import TortureRunner  # noqa: PLC0415
 
     settings = TortureSettings(

@@ -35,18 +35,12 @@ Raises:
 
 
 class InjectedFault(msgspec.Struct):
-    """A fault that was injected. Times are microseconds.
-
-    Attributes:
-        kind: the kind of fault.
-        started: when it was injected.
-        ended: when the cluster had recovered.
-        messages: what was logged meanwhile.
-    """
+    """A fault that was injected. Times are microseconds."""
 
     kind: str
     started: int
     ended: int = 0
+    """When the cluster had recovered."""
     messages: list[str] = []
 
 
@@ -54,10 +48,7 @@ class FaultInjector:
     """Injects one fault after another.
 
     Args:
-        kinds: the faults by name.
-        rng: chooses faults, durations and pauses.
         injected: the list to which each fault is added.
-        log: prints a message.
     """
 
     def __init__(
@@ -111,7 +102,7 @@ def _names(nodes: Sequence[NodeId]) -> str:
 # ------------------------------------------------------------------ processes and disks
 
 _STALL_S = 60.0
-"""Longer than any fault; a server that has lost the test ends after this time."""
+"""Longer than any fault; if the test itself is killed, its server ends after this time."""
 _SYNC_DELAY_S = (0.02, 0.3)
 _DISK_FAULT_EXIT_TIMEOUT_S = 5.0
 _KILL_DURING_REJOIN_S = (0.3, 2.0)

@@ -11,7 +11,6 @@ import enum
 import threading
 import time
 from pathlib import Path
-from types import TracebackType
 from typing import NoReturn, Protocol, Self
 
 import msgspec
@@ -40,15 +39,10 @@ class ReportedSpace(enum.StrEnum):
 
 
 class DiskFaults(msgspec.Struct, frozen=True, kw_only=True):
-    """The faults of a disk; by default, none.
-
-    Attributes:
-        sync_delay_s: how much longer each sync takes, unless the faults change meanwhile.
-        syncs_fail: whether each sync fails.
-        free_space: the space that is left.
-    """
+    """The faults of a disk; by default, none."""
 
     sync_delay_s: float = 0.0
+    """How much longer each sync takes, unless the faults change meanwhile."""
     syncs_fail: bool = False
     free_space: ReportedSpace = ReportedSpace.NORMAL
 
@@ -205,12 +199,7 @@ class FaultyDisk:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exception_type: type[BaseException] | None,
-        exception: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._disk.close()
 
     def location(self, name: str) -> str:

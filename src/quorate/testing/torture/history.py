@@ -1,4 +1,4 @@
-"""Records the calls of all clients and their answers as a history that can be checked.
+"""Records the calls of all clients and their answers, and checks them against the final values.
 
 A Clerk takes care that a write takes effect once, however often it is sent. A plain Redis client
 that repeats a command after its connection broke has sent two commands, and each may take effect.
@@ -10,18 +10,25 @@ So each time that a write is sent, it counts as an operation of its own:
 
 After a few hundred calls, a key is replaced by a new one, so that each history is short enough to
 be checked. Several threads may use one recorder.
+
+The history of each key, with a read of its final value on each node at the end, must be
+linearizable. That covers every promise about single keys, but says little about what went wrong.
+So the elements that were appended are also counted in the final values: each element is unique.
 """
 
 import enum
 import random
 import threading
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
+from typing import Self
 
 import msgspec
 
-from quorate.testing.checker import Kind, Operation
-from quorate.testing.checker.packed_history import pack, unpack
+from quorate.testing.checker import KeyVerdict, Kind, Operation, Outcome, check
+from quorate.testing.checker.explanation import explained
+from quorate.testing.checker.history import pack, unpack
 
 CALLS_PER_KEY = 300
 KEYS_IN_USE = 8
@@ -43,17 +50,13 @@ class CallStatus(enum.StrEnum):
 
 
 class KeyHistory(msgspec.Struct, eq=False):
-    """All calls on one key.
-
-    Attributes:
-        key: the key.
-        is_register: whether the key is also overwritten and deleted.
-        not_executed: arguments of writes that were reported as not executed.
-    """
+    """All calls on one key."""
 
     key: bytes
     is_register: bool
+    """Whether the key is also overwritten and deleted."""
     not_executed: list[bytes] = []
+    """Arguments of writes that were reported as not executed."""
     _started: int = 0
     _finished: int = 0
     _operations: list[Operation] = []
@@ -80,23 +83,16 @@ class KeyHistory(msgspec.Struct, eq=False):
 
 
 class ClientCall(msgspec.Struct, eq=False):
-    """One call of a client. Times are microseconds.
-
-    Attributes:
-        client: the client's name.
-        kind: the kind of operation.
-        history: the history of the key.
-        argument: the value of a put or an append.
-        started: when the call started.
-        sent: when the command was sent, once for each time.
-    """
+    """One call of a client. Times are microseconds."""
 
     client: str
     kind: Kind
     history: KeyHistory
     argument: bytes | None
+    """The value of a put or an append."""
     started: int
     sent: list[int] = []
+    """When the command was sent, once for each time."""
 
     @property
     def key(self) -> bytes:
@@ -142,21 +138,14 @@ class FinishedCall(msgspec.Struct, frozen=True):
 
 
 class HistoryRecorder:
-    """Chooses the clients' calls, and records them.
-
-    Args:
-        rng: chooses keys and kinds of operations.
-
-    Attributes:
-        finished_calls: all calls that have finished, in this order.
-        unexpected_errors: errors that no client should ever get.
-        resent: how often commands were sent again.
-    """
+    """Chooses the clients' calls, and records them."""
 
     def __init__(self, rng: random.Random) -> None:
         self.finished_calls: list[FinishedCall] = []
         self.unexpected_errors: list[str] = []
+        """Errors that no client should ever get."""
         self.resent = 0
+        """How often commands were sent again."""
         self._rng = rng
         self._lock = threading.Lock()
         self._current = [self._new_key(slot, 1) for slot in range(KEYS_IN_USE)]
@@ -243,3 +232,120 @@ class HistoryRecorder:
         number = self._elements.get(client, 0) + 1
         self._elements[client] = number
         return b"%b.%d;" % (client.encode(), number)
+
+
+# ---------------------------------------------------------------------- the check
+
+
+class AppendErrors(msgspec.Struct, frozen=True, kw_only=True):
+    """Elements that are wrong in final values."""
+
+    lost: tuple[bytes, ...] = ()
+    """Acknowledged, but missing."""
+    duplicated: tuple[bytes, ...] = ()
+    """Present more often than they can have been executed."""
+    not_executed: tuple[bytes, ...] = ()
+    """Present, although reported as not executed."""
+    unknown: tuple[bytes, ...] = ()
+    """Present, although no client has sent them."""
+
+    def __bool__(self) -> bool:
+        return any(msgspec.structs.astuple(self))
+
+    @classmethod
+    def merge(cls, errors: Iterable[Self]) -> Self:
+        rows = [msgspec.structs.astuple(one) for one in errors]
+        columns = [sum(column, ()) for column in zip(*rows, strict=True)]
+        return cls(**dict(zip(cls.__struct_fields__, columns, strict=True)))
+
+
+def find_append_errors(
+    operations: Iterable[Operation], not_executed: Iterable[bytes], value: bytes | None
+) -> AppendErrors:
+    """Compares the appends to a key that was never overwritten with its final value."""
+    present = Counter(part + b";" for part in (value or b"").split(b";")[:-1])
+    acknowledged: set[bytes] = set()
+    sent: Counter[bytes] = Counter()
+    for operation in operations:
+        if operation.kind is Kind.APPEND:
+            assert operation.argument is not None
+            sent[operation.argument] += 1
+            if operation.returned is not None:
+                acknowledged.add(operation.argument)
+    not_executed = set(not_executed)
+    impossible = present.keys() - sent.keys()
+    return AppendErrors(
+        lost=tuple(sorted(acknowledged - present.keys())),
+        duplicated=tuple(sorted(e for e, n in present.items() if n > max(1, sent[e]))),
+        not_executed=tuple(sorted(impossible & not_executed)),
+        unknown=tuple(sorted(impossible - not_executed)),
+    )
+
+
+class FinalRead(msgspec.Struct, frozen=True):
+    """The final values on one node. Times are microseconds."""
+
+    values: Mapping[bytes, bytes | None]
+    called: int
+    """When the first read was sent."""
+    returned: int
+    """When the last read was answered."""
+
+
+class HistoryCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of the check."""
+
+    keys: int
+    operations: int
+    append_errors: AppendErrors
+    """Errors in the values of all keys that were only appended to."""
+    differing: tuple[bytes, ...]
+    """Keys with different final values on two nodes."""
+    illegal: tuple[str, ...]
+    """An explanation for each key that is not linearizable."""
+    undecided: tuple[bytes, ...]
+    """Keys for which the search for an order was stopped."""
+    first_illegal: KeyVerdict | None
+
+    @property
+    def has_passed(self) -> bool:
+        return not (self.append_errors or self.differing or self.illegal or self.undecided)
+
+
+def check_histories(histories: Sequence[KeyHistory], reads: Sequence[FinalRead]) -> HistoryCheck:
+    """Checks the histories of all keys, with one final read for each node."""
+    operations, errors, verdicts = 0, [AppendErrors()], []
+    for history in histories:
+        own = history.operations
+        operations += len(own)
+        if reads and not history.is_register:
+            value = reads[0].values[history.key]
+            errors.append(find_append_errors(own, history.not_executed, value))
+        verdict = check([*own, *(_final_operation(history.key, read) for read in reads)])
+        if verdict.worst is not None:
+            verdicts.append(verdict.worst)
+    illegal = [verdict for verdict in verdicts if verdict.outcome is Outcome.ILLEGAL]
+    return HistoryCheck(
+        keys=len(histories),
+        operations=operations,
+        append_errors=AppendErrors.merge(errors),
+        differing=tuple(
+            history.key
+            for history in histories
+            if len({read.values[history.key] for read in reads}) > 1
+        ),
+        illegal=tuple(map(explained, illegal)),
+        undecided=tuple(v.key for v in verdicts if v.outcome is Outcome.UNKNOWN),
+        first_illegal=illegal[0] if illegal else None,
+    )
+
+
+def _final_operation(key: bytes, read: FinalRead) -> Operation:
+    return Operation(
+        client="final read",
+        kind=Kind.GET,
+        key=key,
+        result=read.values[key],
+        called=read.called,
+        returned=read.returned,
+    )

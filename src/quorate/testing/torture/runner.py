@@ -18,9 +18,8 @@ from quorate.testing.torture.faults import (
     MachineFaults,
     ProxyFaults,
 )
-from quorate.testing.torture.history import HistoryRecorder
-from quorate.testing.torture.history_check import FinalRead, check_histories
-from quorate.testing.torture.results import TortureResult, TortureSettings, compute_statistics
+from quorate.testing.torture.history import FinalRead, HistoryRecorder, check_histories
+from quorate.testing.torture.report import TortureResult, TortureSettings, compute_statistics
 
 T = TypeVar("T")
 
@@ -67,7 +66,6 @@ class TortureRunner:
     """Runs one test.
 
     Args:
-        settings: the settings.
         log: prints a message, with the seconds since the start.
     """
 

@@ -15,7 +15,6 @@ import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import NamedTuple, Self
 
 import msgspec
@@ -54,15 +53,11 @@ _SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
 
 
 class NodeExit(NamedTuple):
-    """A node whose process has ended by itself.
-
-    Attributes:
-        node: the node.
-        reason: the signal, or the exit status and the last line of its log.
-    """
+    """A node whose process has ended by itself."""
 
     node: NodeId
     reason: str
+    """The signal, or the exit status and the last line of its log."""
 
 
 class LocalCluster:
@@ -71,18 +66,9 @@ class LocalCluster:
     Leaving the context stops all nodes. Use it in one thread only.
 
     Args:
-        directory: the cluster's directory.
-        file: its `cluster.json`.
         nodes: its current members, if they differ from those in the file.
-        serve_options: additional options of `quorate serve` for all nodes.
         program: the program to run instead of the `quorate` command.
         secure: whether to use TLS and a password, with files that are made in `tls_dir`.
-
-    Attributes:
-        members: all members, running or not.
-        tls_dir: the folder of a secure cluster, as `quorate cert cluster` makes it.
-        access: TLS and the login of the administrator.
-        http_addresses: where the nodes serve HTTP; none before `add_http_ports`.
     """
 
     def __init__(
@@ -103,8 +89,11 @@ class LocalCluster:
         self._serve_options = tuple(serve_options)
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
         self.tls_dir = directory / "tls"
+        """The folder of a secure cluster, as `quorate cert cluster` makes it."""
         self.access = ANONYMOUS
+        """TLS and the login of the administrator."""
         self.http_addresses: dict[NodeId, str] = {}
+        """Where the nodes serve HTTP; none before `add_http_ports`."""
         if secure:
             self._secure()
 
@@ -145,15 +134,12 @@ class LocalCluster:
         return [node for node, process in self._processes.items() if process.poll() is None]
 
     def pid(self, node: NodeId) -> int:
-        """Returns the process id of a node."""
         return self._processes[node].pid
 
     def log_path(self, node: NodeId) -> Path:
-        """Returns the file with a node's log output."""
         return node_directory(self.directory, node) / "log"
 
     def data_dir(self, node: NodeId) -> Path:
-        """Returns a node's data directory."""
         return self._data_dirs.get(node) or data_dir_of(self.directory, node)
 
     def add_http_ports(self) -> None:
@@ -178,7 +164,6 @@ class LocalCluster:
         """Starts a node, and does not wait until it serves.
 
         Args:
-            node: a node that does not run.
             join: the node has lost its data, so it waits until it is added to the cluster again.
 
         Raises:
@@ -249,12 +234,7 @@ class LocalCluster:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        exception_type: type[BaseException] | None,
-        exception: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     # ------------------------------------------------------------------ status

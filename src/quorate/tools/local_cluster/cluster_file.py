@@ -70,7 +70,6 @@ def locked(directory: Path, *, wait_s: float) -> Iterator[None]:
     """Locks a cluster's directory for this process until the context is left.
 
     Args:
-        directory: the cluster's directory.
         wait_s: how long to wait for another process that is about to end.
 
     Raises:
@@ -111,18 +110,14 @@ class LocalMember(msgspec.Struct, frozen=True):
 
 
 class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """How a local cluster was made.
-
-    Attributes:
-        cluster_id: a random id.
-        members: the founding members.
-        initialized: every node's data directory has been made. From then on no node is given a new
-            one, because a node that has lost its data has lost its votes.
-    """
+    """How a local cluster was made."""
 
     cluster_id: str
     members: tuple[LocalMember, ...]
+    """The founding members."""
     initialized: bool = False
+    """Every node's data directory has been made. From then on no node is given a new one, because a
+    node that has lost its data has lost its votes."""
 
     def __post_init__(self) -> None:
         if not self.members or len({member.id for member in self.members}) < len(self.members):

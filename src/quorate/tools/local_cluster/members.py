@@ -3,6 +3,9 @@
 `cluster.json` has only the founding members. Each node's log has the current ones; the log that
 would win an election decides. A data directory belongs to a member if it has that member's data id,
 whatever the directory's name is.
+
+A directory with data that no node can start on, such as an archive, is refused: an empty cluster
+there would look as if the data were lost.
 """
 
 import shlex
@@ -11,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from quorate.archive.names import LABEL
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.errors import DirectoryInUseError, StorageError
@@ -30,32 +34,24 @@ _POLL_S = 0.05
 
 @dataclass(frozen=True, slots=True)
 class LocalNode:
-    """A member of a local cluster.
-
-    Attributes:
-        member: its id and addresses.
-        data_dir: its data directory; None if that is not below the cluster's directory.
-        is_running: a process uses the data directory.
-    """
+    """A member of a local cluster."""
 
     member: LocalMember
     data_dir: Path | None
+    """Its data directory; None if that is not below the cluster's directory."""
     is_running: bool = False
+    """A process uses the data directory."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalNodes:
-    """The nodes of a local cluster.
-
-    Attributes:
-        members: the current members.
-        removed: the ids of removed members whose data is still there.
-        waiting: the ids of nodes that were started to join, and have not been added yet.
-    """
+    """The nodes of a local cluster."""
 
     members: tuple[LocalNode, ...]
     removed: tuple[NodeId, ...] = ()
+    """The ids of removed members whose data is still there."""
     waiting: tuple[NodeId, ...] = ()
+    """The ids of nodes that were started to join, and have not been added yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +83,6 @@ def find_nodes(directory: Path, file: ClusterFile, *, wait_s: float) -> LocalNod
     """Finds the current members and their data directories. Writes nothing.
 
     Args:
-        directory: the cluster's directory.
-        file: its `cluster.json`.
         wait_s: how long to wait for processes that are about to end.
     """
     if not file.initialized:  # this is the first start, or the first one was interrupted
@@ -199,3 +193,23 @@ def _node_of(member: Member, found: Sequence[_DataDir], directory: Path) -> Loca
         return LocalNode(local, newest.path, newest.is_running)
     is_damaged = any(data_dir.path == usual and data_dir.identity is None for data_dir in found)
     return LocalNode(local, usual if is_damaged else None)
+
+
+# ---------------------------------------------------------------------- other data
+
+_RESTORE = "make a data directory of it with `quorate restore {}`, and give that as --dir"
+_IMPORT = "start a cluster with another --dir, then run `quorate import {}`"
+_PUT_BACK = "put its identity.json back, or choose another --dir for a new cluster"
+_SIGNS = (
+    ((LABEL, f"*/{LABEL}"), "an archive", _RESTORE),
+    (("[0-9]*.wal", "[0-9]*.snapshot", "node-*/data/*.wal"), "a part of a node's data", _PUT_BACK),
+    (("*.rdb", "*.aof", "*.aof.manifest", "appendonlydir"), "the data of a Redis", _IMPORT),
+)
+
+
+def refuse_other_data(directory: Path) -> None:
+    """Raises `LocalClusterError` if a directory for a new cluster holds data of another kind."""
+    for patterns, kind, advice in _SIGNS:
+        for found in (path for pattern in patterns for path in directory.glob(pattern)):
+            advised = advice.format(shlex.quote(str(directory)))
+            raise LocalClusterError(f"{directory} holds {kind} ({found.name}): {advised}")

@@ -9,31 +9,26 @@ import msgspec
 
 
 class Costs(msgspec.Struct, frozen=True, kw_only=True):
-    """Charges in microseconds.
-
-    Attributes:
-        hop_us: the average time for a request or a reply to cross the network. Each takes between
-            half and one and a half times this, so that messages sometimes overtake each other.
-        request_us: for a server to handle one request. It handles them one by one.
-        command_us: for a key/value server to read one command, from a client or forwarded to it.
-            Commands that arrive meanwhile join the same turn, so this limits the throughput of many
-            clients.
-        turn_us: between the first message that a key/value server receives and its turn; messages
-            that arrive meanwhile join that turn.
-        write_us: for one write to become durable.
-        rewrite_us_per_kib: added to each write of a key/value server, for each KiB of its Raft
-            state. The servers behind the course's sample figures encode their whole state for each
-            write, which makes tests without snapshots ten times as slow as tests with them. They
-            write once for each command, reads included, so a leader that writes several commands at
-            once pays this charge for each of them.
-    """
+    """Charges in microseconds."""
 
     hop_us: int
+    """The average time for a request or a reply to cross the network. Each takes between half and
+    one and a half times this, so that messages sometimes overtake each other."""
     request_us: int
+    """For a server to handle one request. It handles them one by one."""
     command_us: int
+    """For a key/value server to read one command, from a client or forwarded to it. Commands that
+    arrive meanwhile join the same turn, so this limits the throughput of many clients."""
     turn_us: int
+    """Between the first message that a key/value server receives and its turn; messages that arrive
+    meanwhile join that turn."""
     write_us: int
+    """For one write to become durable."""
     rewrite_us_per_kib: int
+    """Added to each write of a key/value server, for each KiB of its Raft state. The servers behind
+    the course's sample figures encode their whole state for each write, which makes tests without
+    snapshots ten times as slow as tests with them. They write once for each command, reads
+    included, so a leader that writes several commands at once pays this charge for each of them."""
 
     def write_us_at(self, raft_state_size: int, *, times: int) -> int:
         """The time of one write by a server that encodes its whole Raft state this many times."""

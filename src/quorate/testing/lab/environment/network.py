@@ -47,22 +47,18 @@ class RpcService(Protocol):
 
         Args:
             method: the part after the service's name, as in `Raft.RequestVote`.
-            arguments: encoded, as the caller gave them.
         """
         ...
 
 
 class LabServer:
-    """The services of a server by their names, until the server crashes.
-
-    Attributes:
-        count: how many requests it has received.
-        busy_until: when it will have handled all requests received so far, in microseconds.
-    """
+    """The services of a server by their names, until the server crashes."""
 
     def __init__(self, services: Mapping[str, RpcService]) -> None:
         self.count = 0
+        """How many requests it has received."""
         self.busy_until = 0
+        """When it will have handled all requests received so far, in microseconds."""
         self._services = services
 
     def handle(self, method: str, arguments: bytes) -> Future[bytes]:
@@ -80,11 +76,7 @@ class ClientEnd:
         self._network = network
 
     async def call(self, method: str, arguments: bytes) -> bytes | None:
-        """Calls `RpcService.Method` of the server.
-
-        Returns:
-            The reply; None if the call has failed: it may have been executed or not.
-        """
+        """Calls `Service.Method`. Returns None after a failure: it may have been executed."""
         return await self.start_call(method, arguments)
 
     def start_call(self, method: str, arguments: bytes) -> Future[bytes | None]:
@@ -93,29 +85,21 @@ class ClientEnd:
 
 
 class LabNetwork:
-    """All ends and all servers of one test.
-
-    Args:
-        tasks: runs the handlers.
-        rng: for losses and delays.
-        costs: how much virtual time calls take.
-
-    Attributes:
-        reliable: if not, requests and replies are delayed and lost.
-        long_delays: whether calls that cannot be delivered take up to 7 s to fail.
-        long_reordering: whether replies are delayed, so that they overtake each other.
-        total_count: calls so far, delivered or not.
-        total_bytes: the size of the arguments of all calls and of the delivered replies.
-        trace: a checksum of all calls and replies, equal for two runs of one seed.
-    """
+    """All ends and all servers of one test."""
 
     def __init__(self, tasks: Tasks, rng: random.Random, costs: Costs) -> None:
         self.reliable = True
+        """If not, requests and replies are delayed and lost."""
         self.long_delays = False
+        """Whether calls that cannot be delivered take up to 7 s to fail."""
         self.long_reordering = False
+        """Whether replies are delayed, so that they overtake each other."""
         self.total_count = 0
+        """Calls so far, delivered or not."""
         self.total_bytes = 0
+        """The size of the arguments of all calls and of the delivered replies."""
         self.trace = Trace(tasks.scheduler)
+        """A checksum of all calls and replies, equal for two runs of one seed."""
         self.tasks = tasks
         self.scheduler = tasks.scheduler
         self.rng = rng

@@ -54,15 +54,9 @@ class PeerCalls:
     """Calls other servers, and handles their calls as the service `Raft`.
 
     Args:
-        tasks: provides the clock.
         ends: an end to each server, this one included, by server number from 0.
-        me: this server's number.
-        receive: is called with each message and its sender.
         lost: is called when a call to a server has failed, so that the core need not wait for its
             own timeout; at most `MAX_REPORTED_FAILURES` times in a row for each server.
-
-    Attributes:
-        received: how many requests have arrived, by the name of the message.
     """
 
     def __init__(
@@ -74,6 +68,7 @@ class PeerCalls:
         lost: Callable[[NodeId], None] = lambda _: None,
     ) -> None:
         self.received: Counter[str] = Counter()
+        """How many requests have arrived, by the name of the message."""
         self._tasks = tasks
         self._ends = ends
         self._sender = bytes((me,))

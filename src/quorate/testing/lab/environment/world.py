@@ -1,5 +1,6 @@
-"""What a test of the lab is, and the world that it runs in."""
+"""What a test of the lab is, the world that it runs in, and the course's lines that it prints."""
 
+import enum
 import random
 from collections.abc import Callable, Coroutine
 from typing import Any
@@ -8,12 +9,57 @@ import msgspec
 
 from quorate.testing.checker import Operation
 from quorate.testing.lab.environment.costs import Costs
-from quorate.testing.lab.environment.edition import SECOND_US, Edition, Lab, PartResult
 from quorate.testing.lab.environment.network import LabNetwork
 from quorate.testing.simulator.machines.tasks import Tasks
 
+SECOND_US = 1_000_000
+
 TIME_LIMIT_US = 120 * SECOND_US
 """The time limit of one test. It is checked whenever a part of the test ends."""
+
+
+class Edition(enum.IntEnum):
+    """A year of the course; 2018 is the default.
+
+    An edition decides titles, columns and cluster sizes. Tests that were added in later editions
+    run in every edition here, and each check is the strictest of any edition.
+    """
+
+    Y2018 = 2018
+    Y2020 = 2020
+    Y2021 = 2021
+    Y2022 = 2022
+
+
+class Lab(enum.IntEnum):
+    """The two labs, whose result lines have different columns."""
+
+    RAFT = 2
+    KEY_VALUE = 3
+
+
+class PartResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The measurements of one passed part of a test."""
+
+    title: str
+    duration_us: int
+    """Its duration on the test's own clock."""
+    servers: int
+    calls: int
+    """Remote procedure calls, delivered or not."""
+    bytes: int
+    """The size of the arguments of all calls and of the delivered replies."""
+    operations: int
+    """Entries committed (Raft), or clients' operations (key/value)."""
+
+    def line(self, lab: Lab, edition: Edition) -> str:
+        """The course's result line, such as `  ... Passed --  15.1  5 12882 2587`."""
+        begin = f"  ... Passed --  {self.duration_us / SECOND_US:4.1f}  {self.servers} "
+        if lab is Lab.KEY_VALUE:
+            return f"{begin}{self.calls:5} {self.operations:4}"
+        if edition < Edition.Y2020:
+            return f"{begin}{self.calls:4} {self.operations:4}"
+        return f"{begin}{self.calls:4} {self.bytes:7} {self.operations:4}"
 
 
 class CheckFailedError(AssertionError):
@@ -24,19 +70,7 @@ class LabWorld:
     """Everything that a test needs besides its cluster: clock, network, randomness, result lines.
 
     Args:
-        tasks: runs the test's coroutines and has its clock.
-        seed: decides everything random.
-        costs: how much virtual time calls and writes take.
-        edition: the edition of the course.
         report: is called with each line that the course prints.
-        takes_snapshots: whether servers take a snapshot as often as they can.
-
-    Attributes:
-        rng: for the random choices of the test itself.
-        network: connects all servers and clients.
-        results: one for each passed part.
-        histories: what the clients did, to be checked for linearizability after the test.
-        largest_raft_state: the most bytes of Raft state that a size check has found on a server.
     """
 
     def __init__(
@@ -54,11 +88,14 @@ class LabWorld:
         self.edition = edition
         self.results: list[PartResult] = []
         self.histories: list[list[Operation]] = []
+        """What the clients did, to be checked for linearizability after the test."""
         self.takes_snapshots = takes_snapshots
         self.largest_raft_state = 0
+        """The most bytes of Raft state that a size check has found on a server."""
         self._report = report
         self._seeds = random.Random(seed)
         self.rng = self.new_rng()
+        """For the random choices of the test itself."""
         self.network = LabNetwork(tasks, self.new_rng(), costs)
         self._title = ""
         self._began_at = 0
@@ -105,18 +142,15 @@ class LabWorld:
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):
-    """One test of the lab.
-
-    Attributes:
-        name: the name of the course's test function, such as `TestBasicAgree2B`.
-        part: the part of the lab that it grades: `2A` to `2D`, `3A` or `3B`.
-        variant: the kind of servers or clients that it runs with, such as `figure2`.
-        run: runs the test; raises `CheckFailedError` where the course's test fails.
-        takes_snapshots: whether servers take a snapshot as often as they can.
-    """
+    """One test of the lab."""
 
     name: str
+    """The name of the course's test function, such as `TestBasicAgree2B`."""
     part: str
+    """The part of the lab that it grades: `2A` to `2D`, `3A` or `3B`."""
     variant: str
+    """The kind of servers or clients that it runs with, such as `figure2`."""
     run: Callable[[LabWorld], Coroutine[Any, Any, None]]
+    """Runs the test; raises `CheckFailedError` where the course's test fails."""
     takes_snapshots: bool = False
+    """Whether servers take a snapshot as often as they can."""

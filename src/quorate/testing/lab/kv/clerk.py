@@ -47,13 +47,7 @@ Result = TypeVar("Result")
 
 
 class LabClerk:
-    """One clerk. Its calls return when they have been executed.
-
-    Args:
-        ends: an end to each server, in any order.
-        tasks: runs the clerk.
-        rng: for the jitter of its backoff.
-    """
+    """One clerk, with an end to each server in any order. Its calls return once executed."""
 
     def __init__(self, ends: Sequence[ClientEnd], *, tasks: Tasks, rng: random.Random) -> None:
         self._ends = {f"end:{number}": end for number, end in enumerate(ends, start=1)}

@@ -13,18 +13,15 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 
 class ClientHistory:
-    """The operations of all clients of one test.
-
-    Attributes:
-        operations: in the order in which they ended; times are microseconds.
-        finished: how many of them have returned.
-        uncertain_keys: keys with a write that may or may not have been executed.
-    """
+    """The operations of all clients of one test."""
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
+        """In the order in which they ended; times are microseconds."""
         self.finished = 0
+        """How many of them have returned."""
         self.uncertain_keys: set[str] = set()
+        """Keys with a write that may or may not have been executed."""
         self._last_time = -1
 
     def stamp(self, now: int) -> int:
@@ -90,14 +87,7 @@ class KvClient(Protocol):
 
 
 class RecordedClerk:
-    """A clerk whose operations are recorded. Each is executed exactly once.
-
-    Args:
-        clerk: executes the operations.
-        tasks: provides the clock.
-        history: records the operations.
-        number: the number of this client in the history.
-    """
+    """A clerk whose operations are recorded. Each is executed exactly once."""
 
     def __init__(self, clerk: LabClerk, tasks: Tasks, history: ClientHistory, number: int) -> None:
         self._clerk = clerk
@@ -135,13 +125,6 @@ class RecordedPlainClient:
     If a call fails, or the node answers that the outcome is unknown, the write may have been
     executed. To send it again could execute it twice, so the client does not. It repeats reads, and
     writes that the node reports as not executed.
-
-    Args:
-        ends: an end to each server.
-        rng: chooses the node.
-        tasks: provides the clock.
-        history: records the operations.
-        number: the number of this client in the history.
     """
 
     def __init__(

@@ -11,10 +11,9 @@ import msgspec
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SessionLimits
-from quorate.testing.lab.environment.edition import Lab
 from quorate.testing.lab.environment.network import ClientEnd, LabServer, RpcService
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
+from quorate.testing.lab.environment.world import CheckFailedError, Lab, LabWorld
 from quorate.testing.lab.kv.clerk import LabClerk, make_clerk
 from quorate.testing.lab.kv.clients import (
     ClientHistory,
@@ -31,30 +30,17 @@ from quorate.testing.lab.kv.server import (
 
 
 class _Member(msgspec.Struct, eq=False):
-    """One server of the cluster across its restarts.
-
-    Attributes:
-        persister: its disk.
-        ends: the names of its ends to each server.
-        server: None while it is shut down.
-    """
+    """One server of the cluster across its restarts."""
 
     persister: Persister | None = None
     ends: tuple[str, ...] = ()
+    """The names of its ends to each server."""
     server: KvServer | None = None
+    """None while it is shut down."""
 
 
 class KvCluster:
-    """Several servers, the network between them, and the ends of their clients.
-
-    Args:
-        world: the world of the test.
-        servers: the number of servers.
-        unreliable: whether the network is unreliable once all servers are connected.
-        max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
-        settings: the Raft settings.
-        session_limits: the limits of the session tables; production's by default.
-    """
+    """Several servers, the network between them, and the ends of their clients."""
 
     def __init__(
         self,
@@ -127,7 +113,6 @@ class KvCluster:
         self._enable(server, others, enabled=False)
 
     def connect_all(self) -> None:
-        """Connects all servers with each other."""
         for server in self.all:
             self.connect(server, self.all)
 
@@ -175,12 +160,7 @@ class KvCluster:
         return names, ends
 
     def enable(self, names: tuple[str, ...], servers: Iterable[int]) -> None:
-        """Enables the ends to these servers.
-
-        Args:
-            names: as `new_ends` has returned them, one for each server.
-            servers: the servers to reach.
-        """
+        """Enables the ends to these servers, among the names from one call of `new_ends`."""
         for server in servers:
             self._network.enable(names[server], True)
 
@@ -214,9 +194,6 @@ class KvTest:
     """A key/value test: a cluster, its clients and their history.
 
     Args:
-        world: the world of the test.
-        servers: the number of servers.
-        unreliable: whether the network is unreliable.
         max_raft_state: the limit of each server's Raft state, in bytes; `NEVER` for no snapshots.
         plain: whether to use plain Redis clients, and servers that forward their commands.
         session_limits: the limits of the session tables; production's by default.
@@ -263,11 +240,7 @@ class KvTest:
     # ------------------------------------------------------------------ clients
 
     def new_clerk(self, servers: Iterable[int] | None = None) -> LabClerk:
-        """Makes a clerk whose operations are neither counted nor recorded.
-
-        Args:
-            servers: the servers that the clerk reaches; all by default.
-        """
+        """Makes a clerk that reaches these servers, or all. It is neither counted nor recorded."""
         return self.new_clerk_and_ends(servers)[0]
 
     def new_clerk_and_ends(
@@ -285,11 +258,7 @@ class KvTest:
         return RecordedClerk(clerk, self.world.tasks, self._history, next(self._client_numbers))
 
     def new_client(self, servers: Iterable[int] | None = None) -> KvClient:
-        """Makes a client whose operations are recorded.
-
-        Args:
-            servers: the servers that the client reaches; all by default.
-        """
+        """Makes a client that reaches these servers, or all. Its operations are recorded."""
         if not self._is_plain:
             return self.recorded(self.new_clerk(servers))
         names, ends = self.cluster.new_ends()
@@ -303,11 +272,7 @@ class KvTest:
         )
 
     async def expect(self, client: KvClient, key: str, wanted: str) -> None:
-        """Fails unless the key has this value.
-
-        Raises:
-            CheckFailedError: in the course's words.
-        """
+        """Fails unless the key has this value."""
         value = await client.get(key)
         if value != wanted:
             raise CheckFailedError(f"Get({key}): expected:\n{wanted}\nreceived:\n{value}")

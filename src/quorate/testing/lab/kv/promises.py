@@ -10,7 +10,7 @@
 
 from quorate.replica.settings import SessionLimits
 from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
-from quorate.testing.lab.kv.generic import check_appends, element
+from quorate.testing.lab.kv.course import check_appends, element
 from quorate.testing.lab.kv.harness import KvTest
 
 ROUNDS = 3
@@ -107,7 +107,6 @@ async def sessions(world: LabWorld, *, plain: bool) -> None:
     """`TestSessions3A`: stored replies are freed, old sessions are evicted, and idle ones expire.
 
     Args:
-        world: the world of the test.
         plain: whether to use plain clients, whose writes go through the servers' own sessions.
     """
     test = KvTest(world, 3, plain=plain, session_limits=SESSIONS)

@@ -61,7 +61,6 @@ class _CallSocket:
     """A connection to the node that carries one call at a time.
 
     Args:
-        driver: accepts the connection.
         idle: the sockets without a call, to which this one adds itself after each reply.
     """
 
@@ -94,21 +93,7 @@ class _CallSocket:
 
 
 class KvServer:
-    """A server from its start to its crash.
-
-    Args:
-        ends: an end to each server, this one included, by server number from 0.
-        me: the server's own number.
-        persister: its disk.
-        tasks: runs the server.
-        rng: for election timeouts.
-        costs: how much virtual time its turns and writes take.
-        settings: the settings of the node.
-
-    Attributes:
-        peers: the service `Raft`.
-        node: for tests to read, not to change.
-    """
+    """A server from its start to its crash."""
 
     def __init__(
         self,
@@ -122,6 +107,7 @@ class KvServer:
         settings: NodeSettings,
     ) -> None:
         self.peers = PeerCalls(tasks, ends, me, self._receive, self._lost)
+        """The service `Raft`."""
         self._tasks = tasks
         self._scheduler = tasks.scheduler
         self._costs = costs
@@ -145,6 +131,7 @@ class KvServer:
             raft_state_bytes=store.raft_state_bytes,
             info=NodeInfo(started_ms=clock.unix_ms),
         )
+        """For tests to read, not to change."""
         self._driver = MemoryDriver(self.node, store, clock, self.peers.send)
         self._schedule_turn()
 
@@ -282,14 +269,8 @@ def start_kv_server(
 
     Args:
         ends: an end to each server, this one included, by server number from 0.
-        me: the server's own number.
-        persister: its disk.
         max_raft_state: the most bytes of Raft state to save before a snapshot is taken; `NEVER` for
             no snapshots.
-        tasks: runs the server.
-        rng: for election timeouts.
-        costs: how much virtual time its turns and writes take.
-        settings: the Raft settings.
         session_limits: the limits of the session table; production's by default.
     """
     if max_raft_state != NEVER:

@@ -1,1 +1,1 @@
-"""The course's suite for Raft (lab 2): one module for each part, and `durability` with our own."""
+"""The course's suite for Raft (lab 2); `durability` has tests of our own."""

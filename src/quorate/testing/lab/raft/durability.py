@@ -10,8 +10,7 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.raft.settings import Settings
-from quorate.testing.lab.environment.edition import SECOND_US
-from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
+from quorate.testing.lab.environment.world import SECOND_US, CheckFailedError, LabWorld
 from quorate.testing.lab.raft.harness import RaftHarness
 
 VOTE_ROUNDS = 5

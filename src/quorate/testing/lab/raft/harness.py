@@ -8,10 +8,9 @@ from collections.abc import Sequence
 import msgspec
 
 from quorate.raft.settings import Settings
-from quorate.testing.lab.environment.edition import SECOND_US, Lab
 from quorate.testing.lab.environment.network import LabServer
 from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.lab.environment.world import CheckFailedError, LabWorld
+from quorate.testing.lab.environment.world import SECOND_US, CheckFailedError, Lab, LabWorld
 from quorate.testing.lab.raft.server import (
     ApplyCommand,
     ApplySnapshot,
@@ -46,19 +45,7 @@ _decode_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
 class RaftHarness:
-    """A cluster, and everything that its servers have applied.
-
-    Args:
-        world: the world of the test.
-        servers: the number of servers.
-        settings: the Raft settings.
-        reliable: whether the network is reliable.
-
-    Attributes:
-        rafts: None for a server that has crashed.
-        connected: for each server whether it is connected, as far as the course's checks know.
-        persisters: the servers' disks.
-    """
+    """A cluster, and everything that its servers have applied."""
 
     def __init__(
         self,
@@ -70,7 +57,9 @@ class RaftHarness:
     ) -> None:
         self.servers = servers
         self.rafts: list[RaftServer | None] = [None] * servers
+        """None for a server that has crashed."""
         self.connected = [False] * servers
+        """For each server whether it is connected, as far as the course's checks know."""
         self.persisters = [Persister() for _ in range(servers)]
         self._world = world
         self._network = world.network
@@ -272,8 +261,6 @@ class RaftHarness:
         """Waits until enough servers have applied an index; returns the command.
 
         Args:
-            index: the log index to wait for.
-            servers: how many must have applied it.
             start_term: if given, returns `TERM_CHANGED` when a server has a newer term.
         """
         poll_ms = 10
@@ -346,6 +333,11 @@ class RaftHarness:
     def largest_state_size(self) -> int:
         """Bytes of the largest Raft state that a server has saved; the course's `LogSize`."""
         return max(persister.raft_state_size for persister in self.persisters)
+
+
+def random_command(world: LabWorld) -> int:
+    """Returns a number that is large enough to be unique."""
+    return world.rng.getrandbits(62)
 
 
 def _shown(command: Command) -> str:

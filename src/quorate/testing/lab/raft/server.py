@@ -75,14 +75,7 @@ ApplyMessage = ApplyCommand | ApplySnapshot
 def open_store(
     persister: Persister, *, me: int, servers: int, segment_size: int = SEGMENT_SIZE
 ) -> Store:
-    """Opens the store on a persister; an empty one gets the identity of a member of a new cluster.
-
-    Args:
-        persister: the disk of the server.
-        me: the server's number, from 0.
-        servers: how many there are.
-        segment_size: bytes of each new segment of the log.
-    """
+    """Opens the store of server `me`, counted from 0. An empty one joins in founding a cluster."""
     if not persister.names():
         Store.initialize(
             persister,
@@ -99,17 +92,7 @@ class RaftServer:
     """A Raft server from its start (the course's `Make`) to its crash; also its service `Raft`.
 
     Args:
-        tasks: runs the server.
         ends: an end to each server, this one included, by server number from 0.
-        me: the server's own number.
-        persister: its disk.
-        settings: the Raft settings, without no-ops.
-        rng: for election timeouts.
-        costs: how much virtual time a write takes.
-
-    Attributes:
-        apply_channel: committed commands in order, and snapshots that replace earlier commands.
-        write_us: how long each write takes; tests change it to simulate a slow disk.
     """
 
     def __init__(
@@ -125,8 +108,10 @@ class RaftServer:
     ) -> None:
         assert not settings.no_op, "the tests count log indices from the first command"
         self.apply_channel: Channel[ApplyMessage] = Channel()
+        """Committed commands in order, and snapshots that replace earlier commands."""
         self._tasks = tasks
         self.write_us = costs.write_us
+        """How long each write takes; tests change it to simulate a slow disk."""
         self._store = open_store(persister, me=me, servers=len(ends))
         self._calls = PeerCalls(tasks, ends, me, self._receive, self._lost)
         self._raft = Raft(

@@ -1,0 +1,173 @@
+"""The nodes of a replicated class: in a thread of their own, or on the program's event loop.
+
+They add start and stop to their handles. `embedded_config` explains the optional keywords.
+"""
+
+import atexit
+import contextlib
+import os
+from collections.abc import Mapping
+from typing import Self, Unpack
+
+from quorate.classes.host import ClassHost
+from quorate.classes.replicated import Replicated
+from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, ClassT_co, NodeHandle
+from quorate.embedded.node_thread import NodeThread
+from quorate.embedded.process import disowned_in_children
+from quorate.embedded.runner import AdminOptions, NodeRunner
+from quorate.embedded.services import class_service, log_incident
+from quorate.node.settings import NodeSettings
+from quorate.protocol.status import NodeStatus
+from quorate.runtime.tls_settings import TlsSettings
+from quorate.server.config import ServerConfig
+from quorate.server.life.embedded_config import embedded_config
+
+
+class NodeOptions(AdminOptions, total=False):
+    """All optional keywords of a node."""
+
+    cluster: str
+    settings: NodeSettings | None
+    tls: TlsSettings | None
+
+
+class EmbeddedNode(NodeHandle[ClassT_co]):
+    """One node of a cluster that replicates a class, in a thread of its own.
+
+        with EmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
+            bank.call(Bank.transfer, "alice", "bob", 5)
+
+    Any number of threads may call it. It is closed when the program exits. In a forked process its
+    calls raise `NodeStoppedError`.
+
+    Args:
+        cls: a subclass of `Replicated`.
+        node: the id of this node.
+        members: the address `HOST:PORT` of each node with which the cluster begins, by id.
+        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        options: `cluster`, `settings`, `tls`, `admin`, `join`, `admin_password` and `insecure`.
+
+    Raises:
+        TypeError: the class cannot be replicated.
+        ValueError: an option is wrong.
+    """
+
+    def __init__(
+        self,
+        cls: type[ClassT_co],
+        *,
+        node: int,
+        members: Mapping[int, str],
+        directory: str | os.PathLike[str],
+        **options: Unpack[NodeOptions],
+    ) -> None:
+        config = embedded_config(node=node, members=members, directory=directory, **options)
+        self._runner, calls = _new_class_node(cls, config)
+        self._registrations = contextlib.ExitStack()
+        super().__init__(self._runner.link, calls, NodeThread(self._runner.link))
+
+    def start(self) -> None:
+        """Starts the node. It does not wait for the other nodes; calls do.
+
+        Raises:
+            CannotListenError: its address is in use or does not belong to this machine.
+            StorageError: its data directory cannot be used.
+            ValueError: the directory belongs to another node or cluster, or the files for TLS
+                cannot be used.
+        """
+        self._thread.start()
+        try:
+            self._registrations.enter_context(disowned_in_children(self._thread.disown))
+            self._registrations.callback(atexit.unregister, atexit.register(self.close))
+            self._thread.run(self._runner.start)
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Gives calls a few seconds to finish, hands leadership over, and stops the node."""
+        self._thread.stop(self._runner.stop)
+        self._registrations.close()
+
+    def status(self) -> NodeStatus:
+        """Describes the node as `quorate status` does, with its findings."""
+        return self._thread.run(self._runner.status)
+
+    def __enter__(self) -> Self:
+        """Starts the node."""
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Closes the node."""
+        self.close()
+
+
+class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
+    """One node of a cluster that replicates a class, on the program's event loop.
+
+        async with AsyncEmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
+            await bank.call(Bank.transfer, "alice", "bob", 5)
+
+    The node shares the loop with the program, so code that blocks the loop for an election timeout
+    costs it its leadership. Such a program should use `EmbeddedNode`.
+
+    Args:
+        cls: a subclass of `Replicated`.
+        node: the id of this node.
+        members: the address `HOST:PORT` of each node with which the cluster begins, by id.
+        directory: keeps this node's data. Never start two nodes on copies of one directory.
+        options: `cluster`, `settings`, `tls`, `admin`, `join`, `admin_password` and `insecure`.
+
+    Raises:
+        TypeError: the class cannot be replicated.
+        ValueError: an option is wrong.
+    """
+
+    def __init__(
+        self,
+        cls: type[ClassT_co],
+        *,
+        node: int,
+        members: Mapping[int, str],
+        directory: str | os.PathLike[str],
+        **options: Unpack[NodeOptions],
+    ) -> None:
+        config = embedded_config(node=node, members=members, directory=directory, **options)
+        self._runner, calls = _new_class_node(cls, config)
+        super().__init__(self._runner.link, calls)
+
+    async def start(self) -> None:
+        """Starts the node. It does not wait for the other nodes; calls do.
+
+        Raises:
+            CannotListenError: its address is in use or does not belong to this machine.
+            StorageError: its data directory cannot be used.
+            ValueError: the directory belongs to another node or cluster, or the files for TLS
+                cannot be used.
+        """
+        await self._runner.start()
+
+    async def close(self) -> None:
+        """Gives calls a few seconds to finish, hands leadership over, and stops the node."""
+        await self._runner.stop()
+
+    async def status(self) -> NodeStatus:
+        """Describes the node as `quorate status` does, with its findings."""
+        return await self._runner.status()
+
+    async def __aenter__(self) -> Self:
+        """Starts the node."""
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Closes the node."""
+        await self.close()
+
+
+def _new_class_node(cls: type[Replicated], config: ServerConfig) -> tuple[NodeRunner, ClassCalls]:
+    """Checks a class, and returns the parts of its node."""
+    host = ClassHost(cls, report=log_incident)
+    calls = ClassCalls(host, max_command_bytes=config.settings.limits.max_value_bytes)
+    return NodeRunner(config, class_service(host)), calls

@@ -1,0 +1,120 @@
+"""Guards a node against two things that its program's process does: forks and long collections.
+
+A forked child, such as a worker of `multiprocessing`, inherits a node's descriptors, and has to
+release them. It would otherwise keep the ports and the lock on the directory after the node has
+stopped, so that the node could not start again.
+
+The garbage collector can stop a node for long enough to risk an election. Its settings belong to
+the program, so the node only gives advice.
+"""
+
+import asyncio
+import contextlib
+import gc
+import logging
+import math
+import os
+import socket
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+from quorate.protocol.addresses import Address, parse_address
+
+_log = logging.getLogger("quorate")
+
+
+# ---------------------------------------------------------------------- forks
+
+_disowners: list[Callable[[], None]] = []
+
+
+@contextlib.contextmanager
+def disowned_in_children(disown: Callable[[], None]) -> Iterator[None]:
+    """Calls `disown` in each process that is forked meanwhile."""
+    _disowners.append(disown)
+    try:
+        yield
+    finally:
+        _disowners.remove(disown)
+
+
+def _disown_all() -> None:
+    for disown in _disowners:
+        disown()
+
+
+os.register_at_fork(after_in_child=_disown_all)
+
+
+def release_descriptors(directory: str, addresses: Sequence[str]) -> None:
+    """Releases the inherited lock on a directory, and the sockets at these local addresses.
+
+    Each descriptor is pointed at the null device. If it were closed, the object that owns it might
+    later close a new file with the same number.
+    """
+    root, endpoints = Path(directory).resolve(), [parse_address(each) for each in addresses]
+    with Path(os.devnull).open("rb") as null:
+        for entry in list(Path("/proc/self/fd").iterdir()):
+            with contextlib.suppress(FileNotFoundError):  # that of the listing itself
+                descriptor, target = int(entry.name), entry.readlink()
+                if target == root or (
+                    target.name.startswith("socket:") and _is_bound_to(descriptor, endpoints)
+                ):
+                    os.dup2(null.fileno(), descriptor, inheritable=False)
+
+
+def _is_bound_to(descriptor: int, endpoints: Sequence[Address]) -> bool:
+    # Without the flag, a default timeout would change the blocking mode, which the parent shares.
+    kind = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
+    with socket.socket(type=kind, fileno=os.dup(descriptor)) as copy:
+        if copy.family not in {socket.AF_INET, socket.AF_INET6}:
+            return False
+        host, port = copy.getsockname()[:2]
+    return any(port == each.port and (host == each.host or each.is_wildcard) for each in endpoints)
+
+
+# ---------------------------------------------------------------------- the garbage collector
+
+QUIET_S = 600
+"""The least time between two warnings."""
+
+
+class PauseWatch:
+    """Compares regular readings of the clocks and of the collector's statistics.
+
+    A hook in `gc.callbacks` would be exact, but would run at every small collection of the program.
+    """
+
+    def __init__(self, node: int, election_timeout_s: float) -> None:
+        self._node = node
+        self._election_timeout_s = election_timeout_s
+        self._period_s = election_timeout_s / 4
+        self._last: tuple[float, float, int] | None = None
+        self._quiet_until = -math.inf
+
+    async def run(self) -> None:
+        """Takes readings until it is cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            self.note(loop.time(), time.process_time(), gc.get_stats()[-1]["collections"])
+            await asyncio.sleep(self._period_s)
+
+    def note(self, now_s: float, processor_s: float, full_collections: int) -> None:
+        """Logs a warning if this reading is late, and a full collection can explain that."""
+        last, self._last = self._last, (now_s, processor_s, full_collections)
+        if last is None or full_collections == last[2] or now_s < self._quiet_until:
+            return
+        # A process that has only waited for the processor has not used it.
+        pause_s = min(now_s - last[0] - self._period_s, processor_s - last[1])
+        if pause_s > self._election_timeout_s / 2:
+            self._quiet_until = now_s + QUIET_S
+            _log.warning(
+                "node %d was stopped for %.2f s while Python's garbage collector scanned all "
+                "objects, and a leader that stops for %.2f s is replaced. With a large state, call "
+                "gc.set_threshold(700, 10, 1_000_000) at the start of the program, or raise "
+                "settings.raft.election_timeout_us on all nodes",
+                self._node,
+                pause_s,
+                self._election_timeout_s,
+            )
