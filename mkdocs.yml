@@ -92,27 +92,14 @@ nav:
           - A wrong time: operate/date.md
   - Reference:
       - Commands:
-          - Overview: reference/commands/index.md
-          - Keys: reference/commands/keys.md
-          - Strings: reference/commands/strings.md
-          - Bitmaps: reference/commands/bitmaps.md
-          - Lists: reference/commands/lists.md
-          - Hashes: reference/commands/hashes.md
-          - Sets: reference/commands/sets.md
-          - Sorted sets: reference/commands/sorted-sets.md
-          - Streams: reference/commands/streams.md
-          - Geo: reference/commands/geo.md
-          - HyperLogLog: reference/commands/hyperloglog.md
-          - Publish and subscribe: reference/commands/messages.md
-          - Scripts and functions: reference/commands/scripting.md
-          - Transactions: reference/commands/transactions.md
-          - Connection: reference/commands/connection.md
+          - As in Redis: reference/commands/index.md
           - Server: reference/commands/server.md
           - Quorate's own: reference/commands/quorate.md
           - By feature level: reference/commands/levels.md
       - Differences from Redis: reference/differences.md
       - Errors: reference/errors.md
       - Limits: reference/limits.md
+      - Earlier feature levels: reference/earlier-levels.md
       - Platforms: reference/platforms.md
       - Python API: reference/python.md
       - Protocol: reference/protocol.md

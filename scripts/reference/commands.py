@@ -1,4 +1,8 @@
-"""The reference of the commands: an index, a page for each group, and the table of levels."""
+"""The reference of the commands.
+
+Those that work as in Redis have only their syntax, all on one page. Commands about a node, which
+often differ, and Quorate's own have their summaries too.
+"""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,40 +16,36 @@ from quorate.node.traits import Trait
 FOLDER = REFERENCE / "commands"
 NOTE = generated_note("the definitions of the commands")
 
-PAGES = {
-    "generic": ("keys", "Keys"),
-    "string": ("strings", "Strings"),
-    "bitmap": ("bitmaps", "Bitmaps"),
-    "list": ("lists", "Lists"),
-    "hash": ("hashes", "Hashes"),
-    "set": ("sets", "Sets"),
-    "sorted-set": ("sorted-sets", "Sorted sets"),
-    "stream": ("streams", "Streams"),
-    "geo": ("geo", "Geo"),
-    "hyperloglog": ("hyperloglog", "HyperLogLog"),
-    "pubsub": ("messages", "Publish and subscribe"),
-    "scripting": ("scripting", "Scripts and functions"),
-    "transactions": ("transactions", "Transactions"),
-    "connection": ("connection", "Connection"),
-    "server": ("server", "Server"),
-    "quorate": ("quorate", "Quorate's own commands"),
+AS_IN_REDIS = {
+    "generic": "Keys",
+    "string": "Strings",
+    "bitmap": "Bitmaps",
+    "list": "Lists",
+    "hash": "Hashes",
+    "set": "Sets",
+    "sorted-set": "Sorted sets",
+    "stream": "Streams",
+    "geo": "Geo",
+    "hyperloglog": "HyperLogLog",
+    "pubsub": "Publish and subscribe",
+    "scripting": "Scripts and functions",
+    "transactions": "Transactions",
+    "connection": "Connection",
 }
-"""The name of the file and the title, by the group of the commands."""
+"""The headings of the first page, by the group of the commands."""
+DESCRIBED = {"server": "Server commands", "quorate": "Quorate's own commands"}
+"""The titles of the groups with a page of their own."""
 
 INDEX = f"""\
 # Commands
 
 {NOTE}
-Every node takes every command. Those of Redis have its replies and errors;
-[Differences from Redis](../differences.md) lists the exceptions and the commands that are missing.
-[Client protocol](../protocol.md) says what holds for all commands, and explains Quorate's own.
+Every node takes these commands, with the meaning, replies and errors that they have in Redis;
+[Differences from Redis](../differences.md) lists the exceptions. In `quorate shell`, `help SET`
+describes a command, and `XGROUP HELP` its subcommands. [Server commands](server.md) and
+[Quorate's own](quorate.md) have their own pages. An upgraded cluster [may lack some](levels.md).
 
-In the syntax, words in capitals are sent as they are, and what stands in brackets may be missing.
-Redis's commands with subcommands, except `DEBUG`, also have `HELP`, and so has `QUORATE.FEED`.
-A cluster that began with an earlier release [may lack some commands](levels.md).
-
-| page | commands |
-|---|---|
+Words in capitals are sent as they are, and parts in square brackets are optional.
 """
 
 LEVELS = f"""\
@@ -55,36 +55,37 @@ LEVELS = f"""\
 A new cluster has all commands. One that began with an earlier release gets those of later feature
 levels when you [raise its level](../../operate/upgrade.md).
 
-At level 1, `SET` has no options, transactions are refused, and there is only database 0.
+Earlier levels also have [other limits and rules](../earlier-levels.md).
 
 | level | adds |
 |---|---|
 """
 
 
-def rows(command: Definition) -> Iterator[str]:
-    """Yields the line of a command in its table, or one for each of its subcommands."""
-    forms = [(command.syntax.text, command.summary)]
-    if command.subcommands is not None:
-        forms = [
-            (f"{command.name.upper()} {form.syntax}".rstrip(), form.summary)
-            for form in sorted(command.subcommands.forms, key=lambda form: form.name)
-            if form.syntax != "HELP"
-        ]
-    for syntax, summary in forms:
-        cells = f"`{syntax}`", summary.replace("<", "&lt;")
-        yield "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
+def group_of(command: Definition) -> str:
+    return "quorate" if command.name.startswith("quorate.") else command.group
 
 
 def commands_of(group: str) -> list[Definition]:
-    return [command for _, command in sorted(COMMANDS.items()) if command.group == group]
+    return [command for _, command in sorted(COMMANDS.items()) if group_of(command) == group]
+
+
+def forms(group: str) -> Iterator[tuple[str, str]]:
+    """Yields the syntax and summary of each command, or of each of its subcommands."""
+    for command in commands_of(group):
+        if command.subcommands is None:
+            yield command.syntax.text, command.summary
+            continue
+        for form in sorted(command.subcommands.forms, key=lambda form: form.name):
+            if form.syntax != "HELP":
+                yield f"{command.name.upper()} {form.syntax}".rstrip(), form.summary
 
 
 def page(group: str, title: str) -> str:
-    commands = commands_of(group)
-    text = f"# {title}\n\n{NOTE}\n| command | what it does |\n|---|---|\n"
-    text += "".join(row for command in commands for row in rows(command))
-    if relayed := [command for command in commands if Trait.RELAYED in command.traits]:
+    text = f"# {title}\n\n{NOTE}\n"
+    for syntax, summary in forms(group):
+        text += f"- `{syntax}`: {summary.replace('<', '&lt;')}\n"
+    if relayed := [command for command in commands_of(group) if Trait.RELAYED in command.traits]:
         text += f"\n`QUORATE.ASK` relays {names(relayed)}.\n"
     return text
 
@@ -95,8 +96,9 @@ def names(commands: list[Definition]) -> str:
 
 def index() -> str:
     text = INDEX
-    for group, (file, title) in PAGES.items():
-        text += f"| [{title}]({file}.md) | {names(commands_of(group))} |\n"
+    for group, title in AS_IN_REDIS.items():
+        lines = "".join(f"{syntax}\n" for syntax, _ in forms(group))
+        text += f"\n## {title}\n\n```text\n{lines}```\n"
     return text
 
 
@@ -110,9 +112,9 @@ def levels() -> str:
 
 
 def pages() -> dict[Path, str]:
-    assert {command.group for command in COMMANDS.values()} == PAGES.keys()
+    assert {command.group for command in COMMANDS.values()} == {*AS_IN_REDIS, *DESCRIBED}
     return {
         FOLDER / "index.md": index(),
         FOLDER / "levels.md": levels(),
-        **{FOLDER / f"{file}.md": page(group, title) for group, (file, title) in PAGES.items()},
+        **{FOLDER / f"{group}.md": page(group, title) for group, title in DESCRIBED.items()},
     }

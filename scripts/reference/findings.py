@@ -89,13 +89,12 @@ def row(finding: Finding) -> str:
         "failover": finding.prevents_failover,
     }
     prevents = ", ".join(effect for effect, is_prevented in effects.items() if is_prevented)
-    cells = (f"`{finding.name}`", finding.severity, finding.cause, finding.action, prevents)
-    return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |\n"
+    notes = f"{finding.severity}; prevents {prevents}" if prevents else finding.severity
+    return f"- **`{finding.name}`** ({notes}): {finding.cause}. {sentence(finding.action)}\n"
 
 
 def pages() -> dict[Path, str]:
     """Returns each file as it should be: its own beginning, and the generated rest."""
-    heading = "| name | severity | meaning | what to do | prevents |\n|---|---|---|---|---|\n"
     generated = {
         ROOT / "deploy/monitoring/alerts.yml": (
             f"  # {NOTE}\n",
@@ -104,7 +103,7 @@ def pages() -> dict[Path, str]:
         ROOT / "docs/reference/findings.md": (
             f"<!-- {NOTE} -->\n",
             "".join(
-                f"\n### {title}\n\n{heading}{''.join(map(row, family.findings))}"
+                f"\n### {title}\n\n{''.join(map(row, family.findings))}"
                 for title, family in FAMILIES.items()
             ),
         ),

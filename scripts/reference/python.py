@@ -1,4 +1,4 @@
-"""The tables of methods on the page of the Python API: Clerk, handles, contexts, test clusters."""
+"""The lists of methods on the page of the Python API: Clerk, handles, contexts, test clusters."""
 
 import inspect
 import re
@@ -8,14 +8,14 @@ from types import MethodType
 
 from scripts.reference import REFERENCE
 
-from quorate import Clerk, ClusterRandom, CommandContext
+from quorate import Clerk, CommandContext
 from quorate.testing import TemporaryCluster, TemporaryNode
 
 PAGE = REFERENCE / "python.md"
-TABLE = re.compile(r"^(\| `(\w+)` \| what it does \|\n\|.*\n)(?:\|.*\n)*", re.MULTILINE)
-"""A table with the name of a class in its heading."""
-MAX_CELL_WORDS = 36
-"""Of a longer docstring, a table has only the first paragraph."""
+LIST = re.compile(r"^(`(\w+)` has:\n\n)(?:- .*\n)*", re.MULTILINE)
+"""A list below the name of a class."""
+MAX_WORDS = 36
+"""Of a longer docstring, a list has only the first paragraph."""
 HANDLES = ("list", "hash", "set", "sorted_set", "places", "distinct", "stream")
 
 
@@ -28,9 +28,9 @@ def row(name: str, method: Callable[..., object], hidden: str = "timeout") -> st
     ]
     text = re.split(r"\n\n\w+:\n", inspect.getdoc(method) or "")[0]
     assert text, f"{name} has no docstring"
-    if len(text.split()) > MAX_CELL_WORDS:
+    if len(text.split()) > MAX_WORDS:
         text = text.partition("\n\n")[0]
-    return f"| `{name}{inspect.Signature(parameters)}` | {' '.join(text.split())} |\n"
+    return f"- `{name}{inspect.Signature(parameters)}`: {' '.join(text.split())}\n"
 
 
 def rows(instance: object) -> str:
@@ -45,7 +45,7 @@ def rows(instance: object) -> str:
 def rows_of_class(cls: type) -> str:
     """Returns a class's properties and methods, in the order of its source."""
     return "".join(
-        f"| `{name}` | {inspect.getdoc(member)} |\n"
+        f"- `{name}`: {inspect.getdoc(member)}\n"
         if isinstance(member, property)
         else row(name, MethodType(member, cls), hidden="")
         for name, member in vars(cls).items()
@@ -56,9 +56,9 @@ def rows_of_class(cls: type) -> str:
 def pages() -> dict[Path, str]:
     with Clerk("127.0.0.1:7001") as clerk:  # it would connect only at its first call
         instances = [clerk, *(getattr(clerk, kind)("key") for kind in HANDLES)]
-        tables = {type(instance).__name__: rows(instance) for instance in instances}
-    classes = (CommandContext, ClusterRandom, TemporaryCluster, TemporaryNode)
-    tables |= {cls.__name__: rows_of_class(cls) for cls in classes}
-    text = TABLE.sub(lambda found: found[1] + tables.pop(found[2]), PAGE.read_text("utf-8"))
-    assert not tables, f"{PAGE} has no table for {list(tables)}"
+        lists = {type(instance).__name__: rows(instance) for instance in instances}
+    classes = (CommandContext, TemporaryCluster, TemporaryNode)
+    lists |= {cls.__name__: rows_of_class(cls) for cls in classes}
+    text = LIST.sub(lambda found: found[1] + lists.pop(found[2]), PAGE.read_text("utf-8"))
+    assert not lists, f"{PAGE} has no list for {list(lists)}"
     return {PAGE: text}
