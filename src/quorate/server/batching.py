@@ -31,7 +31,7 @@ FEW_CLIENTS: Final = 3
 """After a turn with at most this many replies, requests do not wait."""
 
 MAX_PERIOD_US: Final = 10_000
-"""Messages that arrive this long after the last turn always get a turn."""
+"""Messages that reach a follower this long after its last turn always get a turn."""
 TURN_US: Final = 500
 """The period shrinks until a turn takes this long, since the next entry may have to wait for it."""
 CLIENT_PAUSE_US: Final = 200_000

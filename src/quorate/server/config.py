@@ -87,7 +87,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Client addresses of nodes of an existing cluster, `HOST:PORT`. A node without data takes its
     cluster id from them."""
     rejoins: bool = False
-    """A new cluster begins only with all members, and a node without data has itself admitted to a
+    """A new cluster begins only with all members, and a node without data asks for admission to a
     cluster that exists (`life.rejoining`)."""
     patience_s: float = 10.0
     """Without `rejoins`, how long a new cluster waits for members that do not answer."""

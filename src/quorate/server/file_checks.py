@@ -6,7 +6,7 @@ A running node would not notice these problems in any other way:
 
 - It holds the files of its data directory open, so it goes on writing to one that was removed or
   replaced. Contents are not checked here, except those of the identity.
-- It uses its options and its admin password as they were at its start.
+- It runs with the options of its start, although their files may have changed.
 - Its open links outlive a change of certificates. So it tries a handshake with each member.
 """
 

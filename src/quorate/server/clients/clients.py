@@ -38,14 +38,14 @@ So new clients are still served, and a flood from thousands of clients stays in 
 EVICTION_LOG_PERIOD_US = 10_000_000
 """How often evicted clients are logged, in one line for all of them."""
 
-_log = logging.getLogger(__name__)
-
 REPLY_TIME_US = 20_000
 """How long one turn sends large replies. The rest waits for the next turn."""
 LONG_REPLY_BYTES: Final = 4 * 1024
 """Larger replies are sent only within `REPLY_TIME_US`."""
 UNSENT_PERIOD_US = 100_000
 """How often the progress of clients that read slowly is checked."""
+
+_log = logging.getLogger(__name__)
 
 
 class ClientConnection(Protocol):

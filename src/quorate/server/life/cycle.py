@@ -25,18 +25,11 @@ from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo
 from quorate.runtime.background import running_tasks
 from quorate.runtime.files.data_directory import naming_misplaced_data
-from quorate.runtime.process import (
-    resident_bytes,
-)
+from quorate.runtime.process import resident_bytes
 from quorate.server.clients.clients import Clients
 from quorate.server.clients.connection import PLAIN_TEXT_REFUSAL, ClientProtocol
 from quorate.server.clients.spool import SpoolSpace
-from quorate.server.config import (
-    REAL_ENVIRONMENT,
-    ServerConfig,
-    ServerEnvironment,
-    StartError,
-)
+from quorate.server.config import REAL_ENVIRONMENT, ServerConfig, ServerEnvironment, StartError
 from quorate.server.life import healing, rejoining
 from quorate.server.life.founding import attend_founding, check_is_new, cluster_to_join
 from quorate.server.life.running_node import RunningNode, initialize_store, open_store
@@ -130,7 +123,7 @@ class LifeCycle:
             if not rejoining.become_joining(config, environment):
                 raise
             return config.joining(error.servers)
-        except healing.HealingOrderedError as request:
+        except healing.HealingRequestedError as request:
             if self.stop.is_signalled:
                 return None
             healing.begin_again(config, environment)

@@ -23,11 +23,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from quorate.client.connection.access import Access
-from quorate.client.connection.ask import (
-    AccessRefusedError,
-    NoAnswerError,
-    UncheckedLoginError,
-)
+from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 from quorate.node.cluster.founding import Founding
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId

@@ -29,7 +29,7 @@ _UNFINISHED = "old.moving"
 log = logging.getLogger("quorate")
 
 
-class HealingOrderedError(Exception):
+class HealingRequestedError(Exception):
     """The node has stopped in order to restart without data."""
 
     def __init__(self, servers: tuple[str, ...]) -> None:

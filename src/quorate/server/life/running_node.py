@@ -31,7 +31,7 @@ from quorate.server.config import ServerConfig, check_identity
 from quorate.server.disk.log_writer import LogWriter
 from quorate.server.disk.snapshot_worker import BackupWorker, SnapshotWorker
 from quorate.server.driver import Driver
-from quorate.server.life.healing import HealingOrderedError
+from quorate.server.life.healing import HealingRequestedError
 from quorate.server.peers.links import PeerLinks
 from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
@@ -106,7 +106,7 @@ class RunningNode:
                 on_failure=self._fail,
                 save_users=store.remember_users,
                 save_quarantine=store.mark_quarantined,
-                on_healing=lambda: on_failure(HealingOrderedError(self.other_servers())),
+                on_healing=lambda: on_failure(HealingRequestedError(self.other_servers())),
                 tls=tls,
             )
             self._threads = threads.pop_all()
