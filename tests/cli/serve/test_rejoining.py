@@ -102,8 +102,9 @@ def found(*nodes):
 
 
 def assert_no_advice(node):
+    log = node.log.replace("pip install --force-reinstall", "")  # says how to compile
     for advice in ("member add", "member rejoin", "--force", "--join"):
-        assert advice not in node.log
+        assert advice not in log
 
 
 def test_rejoin_needs_initialize(nodes):

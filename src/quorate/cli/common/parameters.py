@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from quorate.admin.errors import ExitStatus
 from quorate.raft.configuration import MAX_NODE_ID
-from quorate.runtime.files.directories import directory_name_problem
+from quorate.runtime.files.system_errors import directory_name_problem
 
 
 def show_help_without_command(ctx: click.Context) -> None:

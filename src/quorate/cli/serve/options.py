@@ -37,7 +37,8 @@ from quorate.protocol.addresses import DEFAULT_HOST, DEFAULT_SERVERS, is_loopbac
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.runtime.files.directories import directory_name_problem, make_ignored_directory
+from quorate.runtime.files.directories import make_ignored_directory
+from quorate.runtime.files.system_errors import directory_name_problem
 from quorate.runtime.net.local_ports import is_free
 from quorate.runtime.process import Memory, cgroup_limit, find_memory_without_cgroup, within_cgroup
 from quorate.runtime.stores.location import open_store

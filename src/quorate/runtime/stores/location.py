@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from quorate.archive.object_store import ObjectStore
-from quorate.runtime.files.directories import directory_name_problem
+from quorate.runtime.files.system_errors import directory_name_problem
 from quorate.runtime.stores.folder import FolderStore
 from quorate.runtime.stores.retries import NO_PATIENCE, Patience
 
