@@ -4,9 +4,8 @@ import io
 
 import pytest
 
-from quorate.transfer.aof.changes import changes_of
-from quorate.transfer.aof.manifest import files_of
-from quorate.transfer.aof.reader import CommandReader
+from quorate.transfer.aof import CommandReader, files_of
+from quorate.transfer.aof_changes import changes_of
 from quorate.transfer.records import SourceError
 from quorate.wire.resp_client import encode_command
 

@@ -31,21 +31,19 @@ from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.client.connection.access import Access, client_context, read_password
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
-from quorate.runtime.files.directories import TemporaryFolderError, temporary_folder
+from quorate.runtime.files.directories import TemporaryFolderError
 from quorate.runtime.files.system_errors import cause_of
-from quorate.tools.importing.clocks import check_date, warn_if_own_clock_differs
-from quorate.tools.importing.files import FileImport
-from quorate.tools.importing.following.live import LiveImport
-from quorate.tools.importing.following.shards import Shards
-from quorate.tools.importing.following.switch import SwitchPlan
+from quorate.tools.importing.deadlines import check_date, warn_if_own_clock_differs
+from quorate.tools.importing.files.file_import import FileImport
+from quorate.tools.importing.live.live_import import LiveImport, SwitchPlan
+from quorate.tools.importing.loader import ImportJob
 from quorate.tools.importing.reports import (
-    Console,
     ImportFailedError,
     Omissions,
     OutdatedFilesError,
     counted,
 )
-from quorate.tools.importing.source import Source
+from quorate.tools.importing.source import Shards, Source
 from quorate.tools.importing.target import ClusterLostError, Target
 from quorate.transfer.records import SourceError
 
@@ -131,6 +129,8 @@ def import_(
     replace: bool,
     skip_unsupported: bool,
     single_file: bool,
+    spool_dir: Path | None,
+    spool_limit: int,
     **of_server: Any,  # noqa: ANN401 - the options for a running source
 ) -> None:
     """Copies the data of a Redis, a Valkey or a file into a cluster.
@@ -152,26 +152,25 @@ def import_(
     servers = servers_to_change(servers, access)
     check_one_cluster(servers, access)
     target = Target(servers, access)
+    job = ImportJob(
+        target=target,
+        console=console,
+        omissions=omissions,
+        replaces=replace,
+        spool_dir=spool_dir,
+        spool_limit=spool_limit,
+    )
     live = None
     with contextlib.ExitStack() as stack:
         stack.callback(target.finish)
         stack.callback(console.erase_progress)
         try:
             if server is None:
-                directory, limit = of_server.pop("spool_dir"), of_server.pop("spool_limit")
                 _refuse_options(list(of_server))
                 _check_readable(source)
-                _check_cluster(target, console, replace=replace)
+                _check_cluster(job)
                 warn_if_own_clock_differs(target, console)
-                files = FileImport(
-                    target,
-                    omissions,
-                    console,
-                    directory,
-                    limit,
-                    replaces=replace,
-                    is_single=single_file,
-                )
+                files = FileImport(job, is_single=single_file)
                 if source == "-":
                     files.of_stream(sys.stdin.buffer)
                 else:
@@ -180,12 +179,19 @@ def import_(
                 shards = Shards(_source_of(server, of_server))
                 stack.callback(shards.close)
                 shards.connect()
-                _check_cluster(target, console, replace=replace)
-                live = _live_import(shards, target, omissions, console, of_server, replace=replace)
+                _check_cluster(job)
+                sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
+                plan = SwitchPlan(
+                    is_automatic=of_server["switch"],
+                    pause_s=of_server["pause_source"],
+                    compares=of_server["compare"],
+                    how_to_ask=console.how_to_ask,
+                )
+                live = LiveImport(job, shards, plan)
                 live.run()
                 console.say("users (ACL), settings and the scripts of EVALSHA were not copied")
         except (ImportFailedError, SourceError, OSError, KeyboardInterrupt) as error:
-            state = _state(error, target, live, replace=replace)
+            state = _state(error, job, live)
             status = (
                 ExitStatus.INTERRUPTED
                 if isinstance(error, KeyboardInterrupt)
@@ -196,39 +202,14 @@ def import_(
         console.say(f"skipped: {omissions.count:,}, each named in a warning")
 
 
-def _check_cluster(target: Target, console: Console, *, replace: bool) -> None:
-    target.connect()
-    check_date(target, console)
-    if not replace and (keys := target.count_keys()):
+def _check_cluster(job: ImportJob) -> None:
+    job.target.connect()
+    check_date(job.target, job.console)
+    if not job.replaces and (keys := job.target.count_keys()):
         raise ImportFailedError(
             f"the cluster has {counted(keys, 'key')}: empty it with FLUSHALL, or give --replace to "
             "replace keys of equal names and keep the others"
         )
-
-
-def _live_import(
-    shards: Shards,
-    target: Target,
-    omissions: Omissions,
-    console: "_ImportConsole",
-    options: dict[str, Any],
-    *,
-    replace: bool,
-) -> LiveImport:
-    sys.setswitchinterval(_THREAD_SWITCH_INTERVAL_S)
-    plan = SwitchPlan(
-        options["switch"], options["pause_source"], options["compare"], console.how_to_ask
-    )
-    return LiveImport(
-        shards,
-        target,
-        plan,
-        omissions,
-        console,
-        directory=options["spool_dir"] or temporary_folder(),
-        spool_limit=options["spool_limit"],
-        replaces=replace,
-    )
 
 
 def _reason(error: BaseException, name: str) -> str:
@@ -247,9 +228,9 @@ def _reason(error: BaseException, name: str) -> str:
             return str(error)
 
 
-def _state(error: BaseException, target: Target, live: LiveImport | None, *, replace: bool) -> str:
+def _state(error: BaseException, job: ImportJob, live: LiveImport | None) -> str:
     """Describes what a failed import leaves behind, and how to start again."""
-    if not target.has_written:
+    if not job.target.has_written:
         return "Nothing was written"
     if live is None and not isinstance(error, OutdatedFilesError):
         return (
@@ -259,7 +240,7 @@ def _state(error: BaseException, target: Target, live: LiveImport | None, *, rep
     held = ", and keys that should expire soon do not" if live and live.holds_deadlines else ""
     again = (
         "run the import again; keys that the source has deleted meanwhile then stay"
-        if replace
+        if job.replaces
         else "run FLUSHALL and FUNCTION FLUSH on the cluster, and the import again"
     )
     return f"The cluster has incomplete or outdated data{held}. Go on using the source; {again}"

@@ -1,4 +1,4 @@
-"""The numbers and strings of RDB, and its checksum.
+"""The numbers and strings of RDB, its checksum, and the errors of reading them.
 
 No byte is read before it is needed, and no length is trusted: memory is allocated as data arrives.
 """
@@ -10,7 +10,6 @@ from typing import Protocol
 import anycrc
 import lzf
 
-from quorate.rdb.errors import ChecksumError, LongStringError, RdbError
 from quorate.slices import pause_point
 
 MAX_STRING_BYTES = 512 * 1024 * 1024
@@ -30,6 +29,18 @@ crc64 = anycrc.Model("CRC64-REDIS").calc
 _double = struct.Struct("<d").unpack
 
 
+class RdbError(Exception):
+    """The data is damaged, or has an unknown type; the message says where, why, and what to do."""
+
+
+class ChecksumError(RdbError):
+    """The checksum is missing or wrong."""
+
+
+class LongStringError(RdbError):
+    """A string is longer than the reader's limit."""
+
+
 class ByteStream(Protocol):
     """What data is read from: a file, a pipe or a socket."""
 
@@ -41,10 +52,7 @@ class ByteStream(Protocol):
 class Scanner:
     """Reads RDB data sequentially. Its methods raise `RdbError`, and may pause.
 
-    Args:
-        stream: the data.
-        max_string_bytes: the limit on a long or compressed string, which may be a packed
-            collection.
+    `max_string_bytes` limits a long or compressed string, which may be a packed collection.
     """
 
     def __init__(self, stream: ByteStream, max_string_bytes: int = MAX_STRING_BYTES) -> None:

@@ -55,17 +55,14 @@ class GroupItem(_Item, frozen=True, tag=3):
 
 
 class ConsumerItem(_Item, frozen=True, tag=4):
-    """A consumer with some of its pending entries. Further items with its name have the others.
-
-    Attributes:
-        seen_ms: when it last tried to read or claim.
-        active_ms: when it last got an entry; None if it never did.
-    """
+    """A consumer with some of its pending entries. Further items with its name have the others."""
 
     group: bytes
     name: bytes
     seen_ms: Count
+    """When it last tried to read or claim."""
     active_ms: Count | None
+    """When it last got an entry; None if it never did."""
     pending: list[PendingRow]
 
 

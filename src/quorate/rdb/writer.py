@@ -186,14 +186,11 @@ def _id(raw: bytes) -> bytes:
 
 
 class _Nodes:
-    """The entries of a stream, packed as `streams` describes.
-
-    Attributes:
-        first_id: of the first entry; zero if there is none.
-    """
+    """The entries of a stream, packed as `streams` describes."""
 
     def __init__(self) -> None:
         self.first_id = MIN_ID
+        """Zero if there is no entry."""
         self._length = 0
         self._closed: list[tuple[bytes, bytes]] = []
         self._open: list[EntryItem] = []

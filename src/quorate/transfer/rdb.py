@@ -8,11 +8,8 @@ import re
 from collections.abc import Generator, Iterator
 from typing import Final
 
-from quorate.rdb.encodings import Encodings
-from quorate.rdb.errors import RdbError
-from quorate.rdb.payload import KEY_METADATA, Payload
-from quorate.rdb.scanner import ByteStream, Scanner
-from quorate.rdb.skipping import skip_key_metadata, skip_module
+from quorate.rdb.reader import KEY_METADATA, Encodings, Payload, skip_key_metadata, skip_module
+from quorate.rdb.scanner import ByteStream, RdbError, Scanner
 from quorate.transfer.records import (
     KeyRecord,
     LibraryRecord,

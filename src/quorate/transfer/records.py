@@ -32,19 +32,15 @@ class SourceError(Exception):
 
 
 class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """What the records of all keys have.
-
-    Attributes:
-        database: its number in the source, where there may be more than 16.
-        key: its name.
-        deadline_ms: when it expires, in milliseconds since 1970; equal in all records of the key.
-        is_first: whether this is the key's first record.
-    """
+    """What the records of all keys have."""
 
     database: int
+    """Its number in the source, where there may be more than 16."""
     key: bytes
     deadline_ms: int | None = None
+    """When it expires, in milliseconds since 1970; equal in all records of the key."""
     is_first: bool = True
+    """Whether this is the key's first record."""
 
 
 class StringRecord(KeyRecord, frozen=True, kw_only=True):

@@ -3,9 +3,8 @@
 import hiredis
 import msgspec
 
-from quorate.transfer.loading import Words
 from quorate.transfer.records import SourceError
-from quorate.transfer.translation import MAX_BYTES, MAX_WORDS, size_of
+from quorate.transfer.translation import MAX_BYTES, MAX_WORDS, Words, size_of
 
 MAX_TRANSACTION_COMMANDS = 5_000
 """Each may become two commands, and a node takes 10,000."""
@@ -19,20 +18,14 @@ class Step(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChangeParser:
-    """Parses a replication stream.
+    """Parses a replication stream from the offset of its snapshot, where `database` is selected.
 
     A transaction that would not fit into one request comes in several steps.
-
-    Args:
-        offset: the stream's offset at the snapshot.
-        database: the database that is selected at that offset.
-
-    Attributes:
-        offset: where the last complete command outside a transaction ends.
     """
 
     def __init__(self, offset: int, database: int) -> None:
         self.offset = self._parsed = offset
+        """Where the last complete command outside a transaction ends."""
         self._database = database
         self._reader = hiredis.Reader()
         self._queued: list[tuple[int, Words]] | None = None

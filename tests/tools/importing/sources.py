@@ -30,8 +30,8 @@ PROGRAMS = {
 }
 _SHORTER_WAITS = """
 from quorate.cli.main import main
-from quorate.tools.importing.following import switch
-switch.QUIET_S = switch.MIN_REFRESH_INTERVAL_S = 0.1
+from quorate.tools.importing.live import live_import
+live_import.QUIET_S = live_import.MIN_REFRESH_INTERVAL_S = 0.1
 main()
 """
 _QUICK_QUORATE = (sys.executable, "-P", "-c", _SHORTER_WAITS)

@@ -1,9 +1,16 @@
-"""Held deadlines in a real node, with a span that is short enough to wait for."""
+"""Deadlines of an import in a real node, held for a span that is short enough to wait for.
+
+An import into a cluster with a wrong date once lost all keys with deadlines, and had status 0.
+"""
 
 import contextlib
 
 import pytest
+from tests.cli.in_process import quorate
+from tests.support.cluster import QUICK_ELECTION, Cluster
 from tests.support.eventually import eventually
+from tests.support.running import error_of
+from tests.tools.importing.sources import Client, Import, shifted_clock
 
 from quorate.client.connection.access import ANONYMOUS
 from quorate.tools.importing.deadlines import HELD, HeldDeadlines
@@ -76,3 +83,29 @@ def test_key_that_expired_while_the_import_stood_still_is_stale(target, new_writ
     eventually(lambda: not target.must("EXISTS", "k"), "the key expires")
     assert not writer.deadlines.advance()
     assert writer.stale.oldest(5) == [(0, b"k")]
+
+
+def test_cluster_whose_date_is_ahead(source, tmp_path):
+    source.must("SET", "session", 1, "EX", 3600)
+    dump = source.save()
+    with Cluster(tmp_path / "cluster", nodes=1, serve_options=QUICK_ELECTION) as cluster:
+        servers = ("--servers", cluster.servers[0])
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in shifted_clock("+1d").items():
+                patch.setenv(name, value)
+            cluster.start()
+        assert b"ahead of this machine's clock" in quorate("import", dump, *servers).stderr
+
+        cluster.kill(1)
+        cluster.local.start_node(1)
+        cluster.wait_until_serving()
+        error = error_of(quorate("import", dump, *servers))
+        assert "ahead of the clocks of its nodes" in error
+        assert error.endswith("Nothing was written")
+        with Import(source.url, cluster.servers, "--switch") as running:
+            assert "quorate date" in running.error()
+
+        assert quorate("date", "--correct", *servers).returncode == 0
+        assert quorate("import", dump, *servers).stderr == b""
+        with Client(cluster.address(1)) as target:
+            assert target.must("TTL", "session") > 3000

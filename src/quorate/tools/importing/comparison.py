@@ -3,21 +3,23 @@
 Both sides are read by the same commands, in pages, and each key is reduced to a fingerprint. Keys
 and fields keep expiring meanwhile. So a key that differs is read again, ignoring data that expires
 before both sides have been read.
+
+`UnsentChanges` is a quicker comparison, of the lengths of strings only.
 """
 
 import hashlib
+import re
 import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple
 
 from quorate.kv.data.keyspace import DATABASES
-from quorate.tools.importing.clocks import MAX_CLOCK_DIFFERENCE_MS
+from quorate.tools.importing.deadlines import MAX_CLOCK_DIFFERENCE_MS
 from quorate.tools.importing.ledger import KeySet
 from quorate.tools.importing.reports import Console, ImportFailedError, counted
-from quorate.tools.importing.source import Source
+from quorate.tools.importing.source import Shards, Source
 from quorate.tools.importing.target import Target
-from quorate.transfer.loading import Words
-from quorate.transfer.translation import Key
+from quorate.transfer.translation import Key, Words
 
 PAGE_KEYS = 250
 PAGE_MEMBERS = 100
@@ -41,53 +43,14 @@ class _Fingerprint(NamedTuple):
     deadline_ms: int = -2
 
 
-def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
-    """Yields the names of all keys in pages, without the streams of feeds."""
-    feeds = side.feed_streams() if isinstance(side, Target) and database == 0 else set()
-    cursor = b"0"
-    while True:
-        ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
-        if names := [name for name in names if name not in feeds]:
-            yield names
-        if cursor == b"0":
-            return
-
-
-def note_keys(target: Target, keys: KeySet, console: Console) -> None:
-    """Adds all keys of the cluster to a set."""
-    for database in range(DATABASES):
-        for names in scan(target, database):
-            for name in names:
-                keys.add((database, name))
-            console.show_progress("listing the keys of the cluster")
-
-
-def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
-    replies = side.read(database, commands)
-    for arguments, reply in zip(commands, replies, strict=True):
-        if isinstance(reply, Exception) and not str(reply).startswith(_ERRORS_OF_CHANGED_KEYS):
-            side_name = "source" if isinstance(side, Source) else "cluster"
-            raise ImportFailedError(f"the {side_name} refuses {arguments[0].decode()}: {reply}")
-    return replies
-
-
 class Comparison:
-    """One pass over both sides.
-
-    Args:
-        source: the Redis server. The keys of other shards are left out.
-        target: the cluster.
-        is_left_out: returns whether a key is excluded from the comparison.
-        console: shows progress.
-
-    Attributes:
-        keys: the number of the source's keys that were compared.
-    """
+    """One pass over one server and the cluster. The keys of other shards are left out."""
 
     def __init__(
         self, source: Source, target: Target, is_left_out: Callable[[Key], bool], console: Console
     ) -> None:
         self.keys = 0
+        """The number of the source's keys that were compared."""
         self._source = source
         self._target = target
         self._is_left_out = is_left_out
@@ -169,6 +132,92 @@ class Comparison:
                 kinds, _run(side, database, readings), deadlines, strict=True
             )
         ]
+
+
+class UnsentChanges:
+    """Finds the strings that a source has changed without telling its replicas.
+
+    `BITFIELD` lengthens or makes its key with zeros before it tries its writes. If they all fail
+    under `OVERFLOW FAIL`, Redis counts no change, and sends nothing. So this object counts the
+    source's calls of `BITFIELD`; create it before the source takes its snapshot.
+    """
+
+    def __init__(self, shards: Shards, target: Target, console: Console) -> None:
+        self._shards = shards
+        self._target = target
+        self._console = console
+        self._calls_before = sum(map(_calls_of, shards))
+        self._is_announced = False
+
+    def are_possible(self, sent_calls: int) -> bool:
+        """Whether the source has executed calls of `BITFIELD` that it has not sent."""
+        return sum(map(_calls_of, self._shards)) != self._calls_before + sent_calls
+
+    def announce_once(self, sent_calls: int) -> None:
+        """Warns the operator of a long switch before the writers are stopped for it."""
+        if not self._is_announced and self.are_possible(sent_calls):
+            self._is_announced = True
+            self._console.say(
+                "the source executes BITFIELD, and does not send all its effects. So the switch "
+                "may have to compare the lengths of all strings: allow a minute for each million "
+                "keys"
+            )
+
+    def differing_keys(self) -> Iterator[Key]:
+        """Yields the strings that differ in length."""
+        done = 0
+        for source in self._shards:
+            for database in filter(source.has_database, range(DATABASES)):
+                for names in scan(source, database):
+                    done += len(names)
+                    self._console.show_progress(f"comparing lengths: {counted(done, 'key')}")
+                    yield from self._differing(source, database, names)
+
+    def _differing(self, source: Source, database: int, names: list[bytes]) -> Iterator[Key]:
+        commands = [[b"STRLEN", name] for name in names]
+        here, there = (side.read(database, commands) for side in (self._target, source))
+        for name, own, true in zip(names, here, there, strict=True):
+            if isinstance(true, int) and true != own:
+                yield database, name
+
+
+def _calls_of(source: Source) -> int:
+    counts = source.info(b"commandstats").get("cmdstat_bitfield", "")
+    found = re.match(r"calls=(\d+)", counts)
+    return int(found[1]) if found else 0
+
+
+# ---------------------------------------------------------------------- reading both sides
+
+
+def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
+    """Yields the names of all keys in pages, without the streams of feeds."""
+    feeds = side.feed_streams() if isinstance(side, Target) and database == 0 else set()
+    cursor = b"0"
+    while True:
+        ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
+        if names := [name for name in names if name not in feeds]:
+            yield names
+        if cursor == b"0":
+            return
+
+
+def note_keys(target: Target, keys: KeySet, console: Console) -> None:
+    """Adds all keys of the cluster to a set."""
+    for database in range(DATABASES):
+        for names in scan(target, database):
+            for name in names:
+                keys.add((database, name))
+            console.show_progress("listing the keys of the cluster")
+
+
+def _read(side: _Side, database: int, commands: list[Words]) -> list[Any]:
+    replies = side.read(database, commands)
+    for arguments, reply in zip(commands, replies, strict=True):
+        if isinstance(reply, Exception) and not str(reply).startswith(_ERRORS_OF_CHANGED_KEYS):
+            side_name = "source" if isinstance(side, Source) else "cluster"
+            raise ImportFailedError(f"the {side_name} refuses {arguments[0].decode()}: {reply}")
+    return replies
 
 
 def _run(side: _Side, database: int, readings: list[_Reading]) -> list[int]:

@@ -37,12 +37,8 @@ def reason_of(error: OSError) -> str:
 class ImportConnection(BlockingConnection):
     """Connects and logs in. All methods raise `OSError`, which leaves the connection unusable.
 
-    An error reply is a `ReplyError`, as the core of `quorate.Redis` expects it.
-
-    Args:
-        address: `HOST:PORT`.
-        access: TLS and the login.
-        timeout_s: the longest silence of the server.
+    `timeout_s` is the longest silence of the server. An error reply is a `ReplyError`, as the core
+    of `quorate.Redis` expects it.
     """
 
     def __init__(self, address: str, access: Access, timeout_s: float) -> None:

@@ -1,15 +1,23 @@
 """Checks the records of a source, and writes them into the cluster."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
 
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
 from quorate.kv.data.keyspace import DATABASES
+from quorate.runtime.files.directories import temporary_folder
 from quorate.tools.importing.reports import Console, Omissions, counted, named, quoted
-from quorate.tools.importing.sizes import Sizes
-from quorate.tools.importing.target import Target, check_fatal
-from quorate.transfer.loading import Words, commands_for, longest_member, obstacle_of
+from quorate.tools.importing.target import Sizes, Target, check_fatal
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
-from quorate.transfer.translation import Key, size_of
+from quorate.transfer.translation import (
+    Key,
+    Words,
+    commands_for,
+    longest_member,
+    size_of,
+    why_unsupported,
+)
 
 BATCH_BYTES = 200 * 1024
 """This size plus one record still fits in one run of a session. So does `_BATCH_COMMANDS`."""
@@ -18,61 +26,79 @@ _BATCH_COMMANDS = MAX_RUN_COMMANDS - 4
 _BYTES_PER_WORD = 12
 
 
-def check(records: Iterable[Record], target: Target, omissions: Omissions, console: Console) -> int:
-    """Reads a source to its end, and returns its number of keys. Writes nothing.
+@dataclass(frozen=True, kw_only=True)
+class ImportJob:
+    """What all parts of one import share: the cluster, the operator, and the operator's choices."""
 
-    Raises:
-        ImportFailedError: a key cannot be imported, and may not be skipped.
-    """
-    keys = obstacles = 0
-    first: tuple[Key, str] | None = None
-    last: Key | None = None  # the last key with an obstacle
-    with_longest_name = with_longest_member = (0, b"")
-    longest = b""
-    for number, record in enumerate(records):
-        if number % RECORDS_PER_REPORT == 0:
-            console.show_progress(f"checking: {counted(keys, 'key')}")
-        if not isinstance(record, KeyRecord):
-            continue
-        keys += record.is_first
-        key = record.database, record.key
-        if (obstacle := obstacle_of(record, has_streams=target.has_streams)) is not None:
-            obstacles += key != last
-            first, last = first or (key, obstacle), key
-            continue
-        if len(record.key) > len(with_longest_name[1]):
-            with_longest_name = key
-        if len(member := longest_member(record)) > len(longest):
-            with_longest_member, longest = key, member
-    if omissions.are_allowed:
+    target: Target
+    console: Console
+    omissions: Omissions
+    replaces: bool
+    """Whether keys and libraries of the cluster may be replaced."""
+    spool_dir: Path | None
+    spool_limit: int
+    """The most bytes of unpacked files, of each snapshot, and of each server's waiting changes."""
+
+    def temporary_folder(self) -> Path:
+        """Raises `TemporaryFolderError` if there is no `spool_dir`, and the system has none."""
+        return self.spool_dir or temporary_folder()
+
+    def check(self, records: Iterable[Record]) -> int:
+        """Reads a source to its end, and returns its number of keys. Writes nothing.
+
+        Raises:
+            ImportFailedError: a key cannot be imported, and may not be skipped.
+        """
+        keys = unsupported = 0
+        first: tuple[Key, str] | None = None
+        last: Key | None = None  # the last key that is not supported
+        with_longest_name = with_longest_member = (0, b"")
+        longest = b""
+        for number, record in enumerate(records):
+            if number % RECORDS_PER_REPORT == 0:
+                self.console.show_progress(f"checking: {counted(keys, 'key')}")
+            if not isinstance(record, KeyRecord):
+                continue
+            keys += record.is_first
+            key = record.database, record.key
+            if (
+                problem := why_unsupported(record, has_streams=self.target.has_streams)
+            ) is not None:
+                unsupported += key != last
+                first, last = first or (key, problem), key
+                continue
+            if len(record.key) > len(with_longest_name[1]):
+                with_longest_name = key
+            if len(member := longest_member(record)) > len(longest):
+                with_longest_member, longest = key, member
+        if self.omissions.are_allowed:
+            return keys
+        if first is not None:
+            others = f", like {counted(unsupported - 1, 'other')}," if unsupported > 1 else ""
+            self.omissions.omit(f"{named(first[0])}{others}", first[1])
+        sizes = Sizes(self.target)
+        for key, member in ((with_longest_name, b""), (with_longest_member, longest)):
+            if (refusal := sizes.refusal(key[1], member)) is not None:
+                self.omissions.omit(named(key), refusal)
         return keys
-    if first is not None:
-        others = f", like {counted(obstacles - 1, 'other')}," if obstacles > 1 else ""
-        omissions.omit(f"{named(first[0])}{others}", first[1])
-    sizes = Sizes(target)
-    for key, member in ((with_longest_name, b""), (with_longest_member, longest)):
-        if (refusal := sizes.refusal(key[1], member)) is not None:
-            omissions.omit(named(key), refusal)
-    return keys
 
-
-def load_code(
-    record: LibraryRecord | ScriptRecord, target: Target, omissions: Omissions, *, replaces: bool
-) -> bytes | None:
-    """Loads a library or script; returns its name or SHA-1, or None if it was skipped."""
-    if isinstance(record, LibraryRecord):
-        kind, arguments = "library", [b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, record.code]
-    else:
-        kind, arguments = "script", [b"SCRIPT", b"LOAD", record.code]
-    had_written = target.has_written
-    (reply,) = target.write(0, [arguments])
-    if isinstance(reply, bytes):
-        return reply
-    target.has_written = had_written
-    check_fatal(reply)
-    first_line = record.code.partition(b"\n")[0]
-    omissions.omit(f"the {kind} that begins with {quoted(first_line)}", str(reply))
-    return None
+    def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:
+        """Loads a library or script; returns its name or SHA-1, or None if it was skipped."""
+        if isinstance(record, LibraryRecord):
+            kind = "library"
+            arguments = [b"FUNCTION", b"LOAD", *[b"REPLACE"] * self.replaces, record.code]
+        else:
+            kind = "script"
+            arguments = [b"SCRIPT", b"LOAD", record.code]
+        had_written = self.target.has_written
+        (reply,) = self.target.write(0, [arguments])
+        if isinstance(reply, bytes):
+            return reply
+        self.target.has_written = had_written
+        check_fatal(reply)
+        first_line = record.code.partition(b"\n")[0]
+        self.omissions.omit(f"the {kind} that begins with {quoted(first_line)}", str(reply))
+        return None
 
 
 class Loader:
@@ -81,7 +107,6 @@ class Loader:
     The target may be used for something else only after `flush`.
 
     Args:
-        target: the cluster.
         skip: is called once with each key that the cluster rejects, and the reason. If it returns,
             no part of that key stays in the cluster.
         prepare: returns what is sent in place of a command in a database.
@@ -111,7 +136,7 @@ class Loader:
             self._begin((record.database, record.key))
         if self._is_skipped:
             return
-        if (obstacle := obstacle_of(record, has_streams=self._target.has_streams)) is None:
+        if (problem := why_unsupported(record, has_streams=self._target.has_streams)) is None:
             self._queue(commands_for(record, may_exist=self._may_exist))
             return
         if not record.is_first:
@@ -120,7 +145,7 @@ class Loader:
                 return
             self.delete(self._key)
         self._is_skipped = True
-        self._skip(self._key, obstacle)
+        self._skip(self._key, problem)
 
     def delete(self, key: Key) -> None:
         if key[0] < DATABASES:

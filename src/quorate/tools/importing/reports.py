@@ -29,30 +29,6 @@ class Console(Protocol):
         """Waits; returns whether the operator has asked for the switch since the last call."""
 
 
-class RenamingConsole:
-    """A `Console` that shows the name of a packed file in place of its temporary folder."""
-
-    def __init__(self, console: Console, folder: str, name: str) -> None:
-        self._console = console
-        self._folder = folder
-        self._name = name
-
-    def renamed(self, text: str) -> str:
-        return text.replace(self._folder, self._name)
-
-    def say(self, line: str) -> None:
-        self._console.say(self.renamed(line))
-
-    def warn(self, line: str) -> None:
-        self._console.warn(self.renamed(line))
-
-    def show_progress(self, line: str) -> None:
-        self._console.show_progress(line)
-
-    def await_switch(self, timeout_s: float) -> bool:
-        return self._console.await_switch(timeout_s)
-
-
 def quoted(name: bytes) -> str:
     """Returns a name in quotes, on one line and without control characters."""
     shown = name[:MAX_SHOWN_BYTES]
@@ -80,12 +56,7 @@ def what_was_imported(keys: int, libraries: int, scripts: int = 0) -> str:
 
 
 class Omissions:
-    """Handles unsupported data: fails the import, or reports and counts the omission.
-
-    Attributes:
-        are_allowed: whether the operator has allowed omissions.
-        count: the number of omissions.
-    """
+    """Handles unsupported data: fails the import, or reports and counts it if that is allowed."""
 
     def __init__(self, console: Console, *, are_allowed: bool) -> None:
         self._console = console

@@ -1,5 +1,16 @@
-"""The second connection to a running Redis: for its offset, single keys, and the pause."""
+"""The servers of a running Redis, and the queries to them: offsets, single keys, and the pause.
 
+A source is one server, or the masters of a Redis Cluster. Their changes arrive on other connections
+(`live/feed.py`).
+
+Shards have no key in common, so the order between their changes does not matter. That holds only
+while no slot moves: a moved key is a `DEL` of one shard and a `RESTORE` of another, in no known
+order. So the import stops when a node reports a move or another layout, and when a shard changes a
+key outside its slots, which also reveals a slot that has moved away and back between two checks.
+"""
+
+import binascii
+import re
 import time
 from collections.abc import Iterator
 from itertools import groupby, islice
@@ -7,11 +18,10 @@ from typing import Any, NamedTuple
 
 from quorate.client.connection.access import Access
 from quorate.kv.data.keyspace import DATABASES
+from quorate.protocol.addresses import parse_address
 from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
 from quorate.tools.importing.reports import ImportFailedError, named
-from quorate.tools.importing.slots import slot_of
-from quorate.transfer.loading import Words
-from quorate.transfer.translation import Key
+from quorate.transfer.translation import Key, Words
 
 MAX_OUTAGE_S = 60.0
 SILENCE_S = 60.0
@@ -37,74 +47,52 @@ _ADVICE = {
     "does not speak TLS": "begin the source with redis://",
 }
 
+SLOTS = 16_384
 
-def _with_advice(text: str) -> str:
-    advice = next((advice for sign, advice in _ADVICE.items() if sign in text), None)
-    return text if advice is None else f"{text.rstrip('.')} ({advice})"
-
-
-def source_lost(address: str, error: OSError) -> ImportFailedError:
-    return ImportFailedError(f"cannot use the source {address}: {_with_advice(reason_of(error))}")
-
-
-def slots_have_moved(sign: str) -> ImportFailedError:
-    return ImportFailedError(
-        f"slots of the Redis Cluster are moving or have moved, by resharding or a failover: "
-        f"{sign}. Import when `redis-cli --cluster check` finds no fault, and move no slots "
-        "until the switch"
-    )
+_OWN_LINE = re.compile(r"^(\w+) \S+ \S*\bmyself\b.*$", re.MULTILINE)
+_OPEN_MOVE = re.compile(r" \[(\d+)-[<>]-")
 
 
 class SourcePosition(NamedTuple):
-    """A position in the source's replication stream.
-
-    Attributes:
-        offset: how many bytes of changes it has made.
-        histories: its replication ids, the current and the previous one.
-        time_ms: its Unix time.
-        is_current: false for a replica that is cut off from its master.
-    """
+    """A position in the source's replication stream."""
 
     offset: int
+    """How many bytes of changes it has made."""
     histories: tuple[bytes, ...]
+    """Its replication ids, the current and the previous one."""
     time_ms: int
+    """Its Unix time."""
     is_current: bool
+    """False for a replica that is cut off from its master."""
 
 
 class Fetched(NamedTuple):
-    """A key of the source.
-
-    Attributes:
-        payload: the reply to `DUMP`; None if the key is missing or unsupported.
-        is_hidden: whether it has expired, and is not deleted yet. Its type is then `none`.
-    """
+    """A key of the source."""
 
     key: Key
     type_name: bytes
     payload: bytes | None
+    """The reply to `DUMP`; None if the key is missing or unsupported."""
     deadline_ms: int | None
     is_hidden: bool
+    """Whether it has expired, and is not deleted yet. Its type is then `none`."""
 
 
 class Source:
-    """Queries a Redis, and reconnects when the connection is lost.
-
-    Attributes:
-        name: its product name and version, for messages.
-        is_replica: whether it has a master.
-        is_in_cluster: whether it is a node of a Redis Cluster.
-        slots: its slots, if it is one of several shards; None if it has all keys.
-        has_dates: whether it has `PEXPIRETIME`.
-        has_field_deadlines: whether it has `HPEXPIRETIME`.
-    """
+    """Queries a Redis, and reconnects when the connection is lost."""
 
     def __init__(self, address: str, access: Access) -> None:
         self.address = address
         self.access = access
         self.name = ""
-        self.is_replica = self.has_dates = self.has_field_deadlines = False
-        self.is_in_cluster = False
+        """Its product name and version, for messages."""
+        self.is_replica = self.is_in_cluster = False
+        self.has_dates = False
+        """Whether it has `PEXPIRETIME`."""
+        self.has_field_deadlines = False
+        """Whether it has `HPEXPIRETIME`."""
         self.slots: frozenset[int] | None = None
+        """Its slots, if it is one of several shards; None if it has all keys."""
         self._connection: ImportConnection | None = None
         self._readonly_reply: object = None
 
@@ -155,7 +143,7 @@ class Source:
     def check_owned(self, key: Key) -> None:
         """Raises an error if a key that this server has sent belongs to another shard."""
         if not self.owns(key):
-            raise slots_have_moved(f"{self.address} has {named(key)} of another shard")
+            raise _slots_have_moved(f"{self.address} has {named(key)} of another shard")
 
     def allows(self, *arguments: bytes) -> bool:
         """Whether the user may run a command, which is tried."""
@@ -191,7 +179,7 @@ class Source:
             raise ConnectionError(error)  # temporary, like an outage
         if error.startswith(_REDIRECTIONS):
             _checked(self._readonly_reply, b"READONLY")  # a refusal matters only when keys are read
-            raise slots_have_moved(f"{self.address} answers {error}")
+            raise _slots_have_moved(f"{self.address} answers {error}")
 
     def ask(self, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
         """Returns the reply to a command that has no reason to fail."""
@@ -325,3 +313,165 @@ def _checked(reply: Any, command: bytes) -> Any:  # noqa: ANN401 - a reply
 def fields_of(info: object) -> dict[str, str]:
     lines = info.decode(errors="replace").splitlines() if isinstance(info, bytes) else []
     return dict(line.split(":", 1) for line in lines if ":" in line)
+
+
+def _with_advice(text: str) -> str:
+    advice = next((advice for sign, advice in _ADVICE.items() if sign in text), None)
+    return text if advice is None else f"{text.rstrip('.')} ({advice})"
+
+
+def source_lost(address: str, error: OSError) -> ImportFailedError:
+    return ImportFailedError(f"cannot use the source {address}: {_with_advice(reason_of(error))}")
+
+
+def _slots_have_moved(sign: str) -> ImportFailedError:
+    return ImportFailedError(
+        f"slots of the Redis Cluster are moving or have moved, by resharding or a failover: "
+        f"{sign}. Import when `redis-cli --cluster check` finds no fault, and move no slots "
+        "until the switch"
+    )
+
+
+# ---------------------------------------------------------------------- shards
+
+
+class Shard(NamedTuple):
+    """A master with its slots. The address is `HOST:PORT`."""
+
+    node_id: str
+    address: str
+    slots: frozenset[int]
+
+
+class _OwnLine(NamedTuple):
+    """What a node says of itself in `CLUSTER NODES`."""
+
+    node_id: str
+    moving_slots: list[int]
+    """The slots with keys that it is sending to another master, or receiving."""
+
+
+class Shards:
+    """Connections to all servers of a source. The methods raise `ImportFailedError`."""
+
+    def __init__(self, given: Source) -> None:
+        self._given = given
+        """The server that the operator has named."""
+        self._sources = [given]
+        self._layout: dict[str, frozenset[int]] = {}
+        self._only_counts_shards = False
+
+    def __iter__(self) -> Iterator[Source]:
+        return iter(self._sources)
+
+    def __len__(self) -> int:
+        return len(self._sources)
+
+    @property
+    def first(self) -> Source:
+        return self._sources[0]
+
+    def close(self) -> None:
+        for source in (self._given, *self._sources):
+            source.close()
+
+    def connect(self) -> None:
+        """Finds the servers. A replica stands in for its master only if that has all keys."""
+        given = self._given
+        given.connect()
+        if not given.is_in_cluster:
+            return
+        if not given.allows(b"CLUSTER", b"SLOTS") and given.allows(b"CLUSTER", b"INFO"):
+            self._only_counts_shards = True  # which is enough for a single shard
+            self.check_slots()
+            return
+        shards, given_id = _shards_of(given), _own_line_of(given).node_id
+        if (served := sum(len(shard.slots) for shard in shards)) < SLOTS:
+            raise ImportFailedError(
+                f"the source {given.address} is a node of a Redis Cluster that serves only "
+                f"{served:,} of {SLOTS:,} slots: repair it with `redis-cli --cluster fix`, or "
+                "import the files of each shard with --replace"
+            )
+        self._layout = _layout_of(shards)
+        if len(shards) > 1 or not given.is_replica:
+            self._sources = []
+            for shard in shards:
+                self._add(given if shard.node_id == given_id else None, shard)
+        self.check_slots()
+
+    def _add(self, source: Source | None, shard: Shard) -> None:
+        if source is None:
+            source = Source(shard.address, self._given.access)
+            try:
+                source.connect()
+            except ImportFailedError as error:
+                raise ImportFailedError(
+                    f"{error}. The Redis Cluster names this address for one of its masters, and "
+                    "the import has to reach them all"
+                ) from None
+        self._sources.append(source)
+        if not source.is_in_cluster or _own_line_of(source).node_id != shard.node_id:
+            raise ImportFailedError(
+                f"the Redis Cluster names {shard.address} for one of its masters, but another "
+                "server answers there: run the import where the clients of that cluster run"
+            )
+        if source.is_replica:
+            raise _slots_have_moved(f"{source.address} is no longer a master")
+        if len(shard.slots) < SLOTS:
+            source.slots = shard.slots
+
+    def check_slots(self) -> None:
+        """Raises an error if any server knows of a slot that is moving, or has another master."""
+        if self._only_counts_shards:
+            _check_is_one_shard(self._given)
+        for source in self._sources if self._layout else []:
+            if moving := _own_line_of(source).moving_slots:
+                raise _slots_have_moved(f"{source.address} is moving slot {moving[0]}")
+            if _layout_of(_shards_of(source)) != self._layout:
+                raise _slots_have_moved(f"{source.address} names other masters for some slots")
+
+
+def _check_is_one_shard(source: Source) -> None:
+    if fields_of(source.ask(b"CLUSTER", b"INFO")).get("cluster_size") not in {"0", "1"}:
+        raise ImportFailedError(
+            f"the source {source.address} is a node of a Redis Cluster with several shards: allow "
+            "its user +cluster|slots +cluster|nodes on each master"
+        )
+
+
+def _shards_of(source: Source) -> list[Shard]:
+    host, _ = parse_address(source.address)
+    return shards_in(source.ask(b"CLUSTER", b"SLOTS"), host)
+
+
+def _layout_of(shards: list[Shard]) -> dict[str, frozenset[int]]:
+    return {shard.node_id: shard.slots for shard in shards}
+
+
+def slot_of(name: bytes) -> int:
+    """Returns the slot of a key (Redis cluster specification, "Hash tags")."""
+    tag, is_closed, _ = name.partition(b"{")[2].partition(b"}")
+    return binascii.crc_hqx(tag if tag and is_closed else name, 0) % SLOTS
+
+
+def shards_in(reply: list[Any], asked_host: str) -> list[Shard]:
+    """Returns the shards in a reply to `CLUSTER SLOTS`, in the order of their first slots.
+
+    Args:
+        reply: for each range, its first and last slot, its master, and its replicas.
+        asked_host: the host that has replied. It stands for a host that the reply leaves out.
+    """
+    slots: dict[tuple[str, str], set[int]] = {}
+    for first, last, (endpoint, port, node_id, *_), *_ in sorted(reply, key=lambda each: each[0]):
+        host = asked_host if endpoint in {None, b"", b"?"} else endpoint.decode(errors="replace")
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        slots.setdefault((node_id.decode(), address), set()).update(range(first, last + 1))
+    return [Shard(*node, frozenset(owned)) for node, owned in slots.items()]
+
+
+def _own_line_of(source: Source) -> _OwnLine:
+    """Asks a node about itself: only a node's own line shows the slots that it moves."""
+    found = _OWN_LINE.search(source.ask(b"CLUSTER", b"NODES").decode(errors="replace"))
+    if found is None:
+        return _OwnLine("", [])
+    return _OwnLine(found[1], [int(slot) for slot in _OPEN_MOVE.findall(found[0])])

@@ -1,8 +1,9 @@
 """The cluster that an import writes: each command once and in order, whichever node fails."""
 
 import random
+import sys
 import time
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any
 
 from quorate.client.connection.access import Access
@@ -31,33 +32,14 @@ class ClusterLostError(ImportFailedError):
     """The cluster does not serve the import."""
 
 
-def check_fatal(reply: object) -> None:
-    """Ends the import at an error that does not concern one key alone."""
-    if not isinstance(reply, Exception):
-        return
-    if str(reply).startswith("OOM"):
-        raise ImportFailedError(
-            "the cluster has reached its maxmemory: raise it with `CONFIG SET maxmemory SIZE`"
-        )
-    if str(reply).startswith(("NOPERM", "NOAUTH")):
-        raise ClusterLostError(f"the cluster refuses: {reply}")
-
-
-def _as_ms(time_reply: list[bytes]) -> int:
-    seconds, microseconds = time_reply
-    return int(seconds) * 1000 + int(microseconds) // 1000
-
-
 class Target:
-    """A client with one call at a time. Its methods raise `ClusterLostError`.
-
-    Attributes:
-        has_written: whether the cluster may have changed.
-        has_streams: whether its feature level has streams; known after `connect`.
-    """
+    """A client with one call at a time. Its methods raise `ClusterLostError`."""
 
     def __init__(self, servers: Sequence[str], access: Access) -> None:
-        self.has_written = self.has_streams = False
+        self.has_written = False
+        """Whether the cluster may have changed."""
+        self.has_streams = False
+        """Whether its feature level has streams; known after `connect`."""
         self._access = access
         self._cluster = KnownCluster(tuple(servers))
         self._pin = ClusterPin(follows=False)
@@ -208,3 +190,53 @@ class Target:
             raise ClusterLostError(f"cannot use the cluster at {servers}: {error}") from None
         finally:
             steps.close()  # returns the session
+
+
+def check_fatal(reply: object) -> None:
+    """Ends the import at an error that does not concern one key alone."""
+    if not isinstance(reply, Exception):
+        return
+    if str(reply).startswith("OOM"):
+        raise ImportFailedError(
+            "the cluster has reached its maxmemory: raise it with `CONFIG SET maxmemory SIZE`"
+        )
+    if str(reply).startswith(("NOPERM", "NOAUTH")):
+        raise ClusterLostError(f"the cluster refuses: {reply}")
+
+
+def _as_ms(time_reply: list[bytes]) -> int:
+    seconds, microseconds = time_reply
+    return int(seconds) * 1000 + int(microseconds) // 1000
+
+
+class Sizes:
+    """Finds out whether the nodes accept a key or a member of a given length.
+
+    A node checks the sizes in a read as in a write, and has no command that reports its limits. It
+    is asked only about lengths that earlier answers do not decide.
+    """
+
+    def __init__(self, target: Target) -> None:
+        self._names = _Limit(target, lambda name: [b"EXISTS", name])
+        self._members = _Limit(target, lambda member: [b"SISMEMBER", b"", member])
+
+    def refusal(self, name: bytes, member: bytes) -> str | None:
+        """Returns the error that a write of this member to this key would get."""
+        return self._names.refusal(name) or self._members.refusal(member)
+
+
+class _Limit:
+    def __init__(self, target: Target, probe: Callable[[bytes], Words]) -> None:
+        self._target = target
+        self._probe = probe
+        self._longest_accepted, self._shortest_refused = 0, sys.maxsize
+        self._refusal = ""
+
+    def refusal(self, word: bytes) -> str | None:
+        if self._longest_accepted < len(word) < self._shortest_refused:
+            (reply,) = self._target.read(0, [self._probe(word)])
+            if "exceeds maximum" in str(reply):
+                self._shortest_refused, self._refusal = len(word), str(reply)
+            else:
+                self._longest_accepted = len(word)
+        return self._refusal if len(word) >= self._shortest_refused else None

@@ -2,9 +2,14 @@
 
 A file that `quorate export` wrote has a first and a last line of its own, so a file that has only
 the first was cut off. Other files need neither.
+
+The text may be UTF-8, UTF-16 or UTF-32, with any line ends.
 """
 
-from collections.abc import Generator, Iterable
+import io
+import json
+from collections.abc import Generator, Iterable, Iterator
+from itertools import count
 from typing import Any, NamedTuple
 
 from quorate.rdb.scanner import ByteStream
@@ -18,9 +23,7 @@ from quorate.rdb.values import (
     StreamValue,
 )
 from quorate.transfer.json_lines import values
-from quorate.transfer.json_lines.streams import StreamLines
-from quorate.transfer.json_lines.text import numbered_lines
-from quorate.transfer.json_lines.values import LineError, shown, wrong
+from quorate.transfer.json_lines.values import LineError, StreamLines, shown, wrong
 from quorate.transfer.json_lines.writer import VERSION
 from quorate.transfer.records import (
     KeyRecord,
@@ -48,6 +51,12 @@ _FIELDS = {
 
 _Line = dict[str, Any]
 
+MAX_LINE_CHARACTERS = 512 * 1024 * 1024
+"""Enough for a field and a value of 64 MiB each, however they are written."""
+
+_ENCODING_BYTES = 4
+_AROUND_A_LINE = " \t\n\ufeff"  # files that were joined have a byte order mark each
+
 
 def read_records(stream: ByteStream) -> Generator[Record, None, None]:
     """Yields all that the lines hold, expired keys too. Errors of the stream pass through.
@@ -57,7 +66,7 @@ def read_records(stream: ByteStream) -> Generator[Record, None, None]:
     """
     file = _LineReader()
     number = 0
-    for number, text in numbered_lines(stream):
+    for number, text in _numbered_lines(stream):
         try:
             yield from file.read(number, values.decode_line(text))
         except LineError as error:
@@ -89,7 +98,7 @@ class _LineReader:
 
     def read(self, number: int, line: _Line) -> Iterable[Record]:
         if line.get("export") is not None:
-            self._read_mark(number, line)
+            self._read_begin_or_end(number, line)
             return ()
         kind = _type_of(line)
         if kind in ("library", "script"):
@@ -126,7 +135,7 @@ class _LineReader:
             )
         self._check_not_continued()
 
-    def _read_mark(self, number: int, line: _Line) -> None:
+    def _read_begin_or_end(self, number: int, line: _Line) -> None:
         if line["export"] == "end":
             self._check_not_continued()
             self._begin_line = None
@@ -218,3 +227,53 @@ def _fields(line: _Line) -> list[Field]:
                 raise LineError(f"{where} is for a field that .value lacks: add it, or remove this")
             deadlines_ms[field] = values.deadline_ms(deadline, where)
     return [(field, value, deadlines_ms.get(field)) for field, value in fields.items()]
+
+
+# ---------------------------------------------------------------------- the text
+
+
+def _numbered_lines(stream: ByteStream) -> Iterator[tuple[int, str]]:
+    """Yields the lines that are not blank, counted from 1.
+
+    Undecodable bytes are returned as surrogates, so that the error can name their line.
+    """
+    raw = _Rewound(stream)
+    encoding = json.detect_encoding(raw.beginning)
+    errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
+    with io.TextIOWrapper(io.BufferedReader(raw), encoding, errors) as text:
+        for number in count(1):
+            try:
+                line = text.readline(MAX_LINE_CHARACTERS)
+            except UnicodeError as error:
+                raise SourceError(
+                    f"line {number} or a later one is cut off or is not {encoding.upper()}, as "
+                    "the beginning is: copy the file again, or save it as UTF-8"
+                ) from error
+            if not line:
+                return
+            if len(line) == MAX_LINE_CHARACTERS:
+                raise SourceError(
+                    f"line {number} has {MAX_LINE_CHARACTERS} characters or more: write one key "
+                    "on each line, and a large collection in parts"
+                )
+            if line := line.strip(_AROUND_A_LINE):
+                yield number, line
+
+
+class _Rewound(io.RawIOBase):
+    """A stream whose first bytes were read ahead, and are returned again."""
+
+    def __init__(self, stream: ByteStream) -> None:
+        self._stream = stream
+        self.beginning = b""
+        while len(self.beginning) < _ENCODING_BYTES and (data := stream.read(1)):
+            self.beginning += data
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview, /) -> int:  # type: ignore[override]
+        data = self.beginning or self._stream.read(len(buffer))
+        self.beginning = b""
+        buffer[: len(data)] = data
+        return len(data)

@@ -20,8 +20,8 @@ import msgspec
 from quorate.kv.errors import RefusedError
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.rdb import values
-from quorate.rdb.errors import ChecksumError, LongStringError, RdbError
-from quorate.rdb.payload import Payload
+from quorate.rdb.reader import Payload
+from quorate.rdb.scanner import ChecksumError, LongStringError, RdbError
 from quorate.rdb.values import Field, MemberT, StreamItem, parts_of
 from quorate.slices import pause_point
 

@@ -1,0 +1,362 @@
+"""Reads a value by the number of its type (`rdb.h`), from a payload of `DUMP` or from a file.
+
+Up to 21 the numbers mean the same to Redis and Valkey. From RDB 80 on, Valkey has its own. Their
+meanings never change, so a version that is newer than this code is read if it uses no new ones.
+
+Members are read lazily, as they are consumed. A type that Quorate cannot store is skipped; RDB
+records no sizes, so its layout must be known too.
+"""
+
+import io
+import math
+import string
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Final
+
+from quorate.rdb.packed import PackingError, intset, listpack, ziplist, zipmap
+from quorate.rdb.scanner import MAX_STRING_BYTES, ChecksumError, RdbError, Scanner
+from quorate.rdb.streams import stream_items
+from quorate.rdb.values import (
+    Field,
+    HashValue,
+    ListValue,
+    MemberT,
+    RdbValue,
+    SetValue,
+    SortedSetValue,
+    StreamValue,
+    StringValue,
+    UnsupportedValue,
+)
+
+KEY_METADATA: Final = 243
+"""The opcode of what modules have attached to the next key, from Redis 8.6 on."""
+_FOOTER_BYTES: Final = 10
+
+_ReadValue = Callable[[Scanner], RdbValue]
+"""All members of its result must be consumed before the scanner is used again."""
+
+_FIRST_OF_VALKEY = 80
+_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 14, 81
+_ABANDONED = {6: "4.0", 246: "7.0"}
+"""Types that only release candidates of Redis wrote; Redis itself refuses them."""
+_HASH_TEMPLATES = (29, 30, 31, 32, 242)
+"""The types and the opcode with which Redis 8.10 saves hashes that share their field names."""
+
+_Unpack = Callable[[bytes], Iterator[bytes]]
+
+_PLAIN_NODE, _PACKED_NODE = 1, 2
+_SPECIAL_SCORES = {253: b"nan", 254: b"inf", 255: b"-inf"}
+
+_MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
+
+
+class Payload:
+    """A payload of `DUMP`: one value without its key, the version of RDB, and a checksum.
+
+    The checksum is verified first. With `needs_checksum`, a zero, which stands for none, is
+    refused. The methods raise `RdbError`, and may pause.
+    """
+
+    def __init__(
+        self, data: bytes, *, needs_checksum: bool = False, max_string_bytes: int = MAX_STRING_BYTES
+    ) -> None:
+        if len(data) < _FOOTER_BYTES:
+            raise ChecksumError(
+                f"the RDB data ends too early, at byte {len(data)}: copy all of it again"
+            )
+        self._end = len(data) - _FOOTER_BYTES
+        whole = Scanner(io.BytesIO(data))
+        whole.skip(self._end)
+        self.encodings = Encodings(int.from_bytes(whole.take(2), "little"))
+        whole.check_sum(is_required=needs_checksum)
+        self.scanner = Scanner(io.BytesIO(data), max_string_bytes)
+
+    @property
+    def has_more(self) -> bool:
+        return self.scanner.offset < self._end
+
+    def value(self) -> RdbValue:
+        """Begins to read the value. Consume its members, and then call `check_end`."""
+        code = self.scanner.byte()
+        if code == KEY_METADATA and not self.encodings.is_valkey:
+            skip_key_metadata(self.scanner)
+            code = self.scanner.byte()
+        read = self.encodings.readers.get(code)
+        if read is None:
+            raise self.encodings.unknown(code, self.scanner)
+        return read(self.scanner)
+
+    def check_end(self) -> None:
+        if self.scanner.offset != self._end:
+            raise self.scanner.damaged("the value does not end where the payload does")
+
+
+class Encodings:
+    """The types of one version of RDB."""
+
+    def __init__(self, version: int) -> None:
+        self._version = version
+        self.is_valkey = version >= _FIRST_OF_VALKEY
+        """Whether only Valkey writes this version."""
+        self.is_known = version <= (_LATEST_OF_VALKEY if self.is_valkey else _LATEST_OF_REDIS)
+        """Whether this code knows all of its types."""
+        self.readers = _OF_VALKEY if self.is_valkey else _OF_REDIS
+
+    def unknown(self, code: int, scanner: Scanner) -> RdbError:
+        """Returns the error for the byte that was read last, which is no type and no opcode."""
+        offset = scanner.offset - 1
+        if code in _ABANDONED:
+            return RdbError(
+                f"the RDB data has the type {code} at byte {offset}: it is damaged, or from a "
+                f"release candidate of Redis {_ABANDONED[code]}; remove the functions and the keys "
+                "of modules there, and save it again"
+            )
+        if self.is_known:
+            return scanner.damaged(f"the type {code} is unknown")
+        if code in _HASH_TEMPLATES and not self.is_valkey:
+            return RdbError(
+                f"the RDB data has a hash template of Redis 8.10 at byte {offset}, which Quorate "
+                "cannot read: write those hashes anew without templates, and take the data again"
+            )
+        return RdbError(
+            f"the RDB data has the unknown type {code} at byte {offset}, and its version "
+            f"{self._version} is newer than this release of Quorate: install a later one"
+        )
+
+
+# ---------------------------------------------------------------------- lists and sets
+
+
+def _strings(scanner: Scanner) -> Iterator[bytes]:
+    for _ in range(scanner.length()):
+        yield scanner.string()
+
+
+def _packed_strings(unpack: _Unpack, scanner: Scanner) -> Iterator[bytes]:
+    return unpack(scanner.string())
+
+
+def _quicklist_of_ziplists(scanner: Scanner) -> Iterator[bytes]:
+    for node in _strings(scanner):
+        yield from ziplist(node)
+
+
+def _quicklist_of_listpacks(scanner: Scanner) -> Iterator[bytes]:
+    for _ in range(scanner.length()):
+        kind = scanner.length()
+        if kind == _PACKED_NODE:
+            yield from listpack(scanner.string())
+        elif kind == _PLAIN_NODE:
+            yield scanner.string()
+        else:
+            raise scanner.damaged(f"a list has a node of the unknown kind {kind}")
+
+
+# ---------------------------------------------------------------------- sorted sets
+
+
+def _text_scores(scanner: Scanner) -> Iterator[tuple[bytes, float]]:
+    """Yields members whose scores are written as text, as before Redis 4.0."""
+    for member in _strings(scanner):
+        length = scanner.byte()
+        yield member, _score(scanner, _SPECIAL_SCORES.get(length) or scanner.take(length))
+
+
+def _binary_scores(scanner: Scanner) -> Iterator[tuple[bytes, float]]:
+    for member in _strings(scanner):
+        yield member, _score(scanner, scanner.double())
+
+
+def _packed_scores(unpack: _Unpack, scanner: Scanner) -> Iterator[tuple[bytes, float]]:
+    entries = unpack(scanner.string())
+    for member in entries:
+        yield member, _score(scanner, _next_entry(entries))
+
+
+def _score(scanner: Scanner, stored: bytes | float) -> float:
+    try:
+        score = float(stored)
+    except ValueError:
+        score = math.nan
+    if math.isnan(score):
+        raise scanner.damaged("a score is not a number")
+    return score
+
+
+# ---------------------------------------------------------------------- hashes
+
+
+def _fields(scanner: Scanner) -> Iterator[Field]:
+    for field in _strings(scanner):
+        yield field, scanner.string(), None
+
+
+def _packed_fields(unpack: _Unpack, scanner: Scanner) -> Iterator[Field]:
+    entries = unpack(scanner.string())
+    for field in entries:
+        yield field, _next_entry(entries), None
+
+
+def _expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator[Field]:
+    """Yields the fields of a large hash of Redis 7.4, whose deadlines count from the earliest.
+
+    Its release candidates wrote no earliest deadline, but each in full.
+    """
+    base_ms = scanner.integer(8) - 1 if has_earliest else 0
+    for _ in range(scanner.length()):
+        after_ms = scanner.length()
+        yield scanner.string(), scanner.string(), base_ms + after_ms if after_ms else None
+
+
+def _packed_expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator[Field]:
+    """Yields the fields of a small hash of Redis 7.4."""
+    if has_earliest:
+        scanner.skip(8)
+    entries = listpack(scanner.string())
+    for field in entries:
+        yield field, _next_entry(entries), _next_number(entries) or None
+
+
+def _valkey_expiring_fields(scanner: Scanner) -> Iterator[Field]:
+    for field in _strings(scanner):
+        value, deadline_ms = scanner.string(), scanner.integer(8)
+        yield field, value, None if deadline_ms == -1 else deadline_ms
+
+
+def _next_entry(entries: Iterator[bytes]) -> bytes:
+    """Returns an entry of a packed collection that must not end before it."""
+    entry = next(entries, None)
+    if entry is None:
+        raise PackingError("a packed collection lacks its last entry")
+    return entry
+
+
+def _next_number(entries: Iterator[bytes]) -> int:
+    """Returns an entry that must be an unsigned number of 64 bits."""
+    entry = _next_entry(entries)
+    if not entry.isdigit() or len(entry) > 20:
+        raise PackingError("a packed collection has text in place of a number")
+    return int(entry)
+
+
+# ---------------------------------------------------------------------- skipped types
+
+
+def _skip_array(scanner: Scanner) -> str:
+    """Skips an array of Redis 8.8, and returns the name of the type."""
+    count = scanner.length()
+    if scanner.length():  # whether the position of the next insertion follows
+        scanner.length()
+    for _ in range(count):
+        scanner.length()
+        match scanner.length():
+            case 0 | 3:
+                scanner.skip_string()
+            case 1 | 2:  # an integer or a double
+                scanner.skip(8)
+            case kind:
+                raise scanner.damaged(f"an array has an element of the unknown kind {kind}")
+    return "array"
+
+
+def _skip_path_hash(scanner: Scanner) -> str:
+    """Skips a path hash of Valkey 9.2, and returns the name of the type."""
+    for _ in range(scanner.length()):
+        scanner.skip_string()
+        for _ in range(2 * scanner.length()):
+            scanner.skip_string()
+    return "path hash"
+
+
+def skip_module(scanner: Scanner) -> str:
+    """Skips a value or other data of a module, and returns the name of its type."""
+    module_id = scanner.length()  # nine letters of six bits, and ten bits of version
+    _skip_module_items(scanner)
+    return "".join(_MODULE_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
+
+
+def skip_key_metadata(scanner: Scanner) -> None:
+    """Skips what modules have attached to the next key (from Redis 8.6 on)."""
+    for _ in range(scanner.length()):
+        scanner.skip(4)
+        _skip_module_items(scanner)
+
+
+def _skip_module_items(scanner: Scanner) -> None:
+    while kind := scanner.length():
+        match kind:
+            case 1 | 2:  # a signed or an unsigned integer
+                scanner.length()
+            case 3:  # a float
+                scanner.skip(4)
+            case 4:  # a double
+                scanner.skip(8)
+            case 5:
+                scanner.skip_string()
+            case _:
+                raise scanner.damaged(f"a module has saved an item of the unknown kind {kind}")
+
+
+# ---------------------------------------------------------------------- the types by number
+
+
+def _collection(
+    kind: Callable[[Iterable[MemberT]], RdbValue],
+    members_in: Callable[[Scanner], Iterator[MemberT]],
+) -> _ReadValue:
+    def checked(scanner: Scanner) -> Iterator[MemberT]:
+        try:
+            yield from members_in(scanner)
+        except PackingError as error:
+            raise scanner.damaged(str(error)) from error
+
+    return lambda scanner: kind(checked(scanner))
+
+
+def _unsupported(skip: Callable[[Scanner], str]) -> _ReadValue:
+    return lambda scanner: UnsupportedValue(skip(scanner))
+
+
+def _stream(layout: int) -> _ReadValue:
+    return _collection(StreamValue, partial(stream_items, layout=layout))
+
+
+_COMMON: dict[int, _ReadValue] = {
+    0: lambda scanner: StringValue(scanner.string()),
+    1: _collection(ListValue, _strings),
+    2: _collection(SetValue, _strings),
+    3: _collection(SortedSetValue, _text_scores),
+    4: _collection(HashValue, _fields),
+    5: _collection(SortedSetValue, _binary_scores),
+    7: _unsupported(skip_module),
+    9: _collection(HashValue, partial(_packed_fields, zipmap)),
+    10: _collection(ListValue, partial(_packed_strings, ziplist)),
+    11: _collection(SetValue, partial(_packed_strings, intset)),
+    12: _collection(SortedSetValue, partial(_packed_scores, ziplist)),
+    13: _collection(HashValue, partial(_packed_fields, ziplist)),
+    14: _collection(ListValue, _quicklist_of_ziplists),
+    15: _stream(1),
+    16: _collection(HashValue, partial(_packed_fields, listpack)),
+    17: _collection(SortedSetValue, partial(_packed_scores, listpack)),
+    18: _collection(ListValue, _quicklist_of_listpacks),
+    19: _stream(2),
+    20: _collection(SetValue, partial(_packed_strings, listpack)),
+    21: _stream(3),
+}
+
+_OF_VALKEY = _COMMON | {
+    22: _collection(HashValue, _valkey_expiring_fields),
+    23: _unsupported(_skip_path_hash),
+}
+
+_OF_REDIS = _COMMON | {
+    22: _collection(HashValue, partial(_expiring_fields, has_earliest=False)),
+    23: _collection(HashValue, partial(_packed_expiring_fields, has_earliest=False)),
+    24: _collection(HashValue, partial(_expiring_fields, has_earliest=True)),
+    25: _collection(HashValue, partial(_packed_expiring_fields, has_earliest=True)),
+    26: _stream(4),
+    27: _stream(5),
+    28: _unsupported(_skip_array),
+}

@@ -1,0 +1,157 @@
+"""Unpacks the data files in a tar file, a zip file or a folder into a temporary folder.
+
+Append-only files are read twice and in the order of their manifest, which a stream does not allow.
+"""
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import IO
+
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.unpacking import PackedFile, Unpacked, members_of, unpacked
+from quorate.tools.importing.files.layout import is_manifest, is_part, is_unfinished, plain_name
+from quorate.tools.importing.ledger import temporary_files_failed
+from quorate.tools.importing.loader import ImportJob
+from quorate.tools.importing.reports import ImportFailedError
+from quorate.transfer.records import SourceError
+
+MAX_STAGED_FILES = 1000
+_CHUNK_BYTES = 1024 * 1024
+_DATA_KINDS = {FileKind.RDB, FileKind.AOF, FileKind.EXPORT}
+_DATA_SUFFIXES = {".rdb", ".aof", ".jsonl", ".ndjson"}
+_NAMED_FILES = 5
+
+
+class StagingFolder:
+    """A private temporary folder, `root`, which `close` removes."""
+
+    def __init__(self, job: ImportJob) -> None:
+        self._directory = directory = job.temporary_folder()
+        self._limit = job.spool_limit
+        self._console = job.console
+        self._size = 0
+        with self._writing():
+            self._folder = tempfile.TemporaryDirectory(prefix="quorate-import-", dir=directory)
+        self.root = Path(self._folder.name)
+
+    def close(self) -> None:
+        self._folder.cleanup()
+
+    def unpack_container(self, content: Unpacked) -> Path:
+        """Unpacks a tar or zip file, and returns the file or folder to import."""
+        if content.kind is not FileKind.ZIP or content.stream.seekable():
+            return self.unpack(members_of(content))
+        with self._writing():  # the index of a zip file is at its end
+            copy = tempfile.TemporaryFile(dir=self.root)  # noqa: SIM115
+        with copy:
+            self._copy(content.stream, copy)
+            return self.unpack(members_of(content._replace(stream=copy)))
+
+    def unpack(self, files: Iterable[PackedFile]) -> Path:
+        """Unpacks those files that may hold data, and returns the file or folder to import.
+
+        Raises:
+            SourceError: there is no data, or that of several servers.
+            UnpackError: a file is damaged.
+            ImportFailedError: there is no room.
+        """
+        staged: dict[Path, FileKind] = {}
+        example = ""
+        for file in files:
+            name = file.path
+            if file.is_metadata or is_unfinished(name):
+                continue
+            with unpacked(file.stream) as content:
+                plain = plain_name(name) if content.compressions else name
+                if not _is_needed(plain, content.kind):
+                    if not example or content.kind.advice:  # such as an encrypted dump
+                        example = f". Its file {str(name)!r} is {content.describe()}"
+                    continue
+                if len(staged) == MAX_STAGED_FILES:
+                    raise SourceError(
+                        f"it has more than {MAX_STAGED_FILES:,} data files: unpack it, and give one"
+                    )
+                if plain in staged and plain != name:
+                    raise _several([plain, name])
+                self._write(self.root / plain, content.stream, file.modified_s)
+                staged[plain] = content.kind
+        data = [name for name, kind in staged.items() if _is_data(name, kind)]
+        if not data:
+            raise SourceError(f"it has no RDB file, no append-only files and no export{example}")
+        return self.root / _choose(data)
+
+    def _write(self, path: Path, stream: IO[bytes], modified_s: float) -> None:
+        with self._writing():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            file = path.open("wb")
+        try:
+            self._copy(stream, file)
+        finally:
+            with self._writing():
+                file.close()
+        with contextlib.suppress(OSError, OverflowError, ValueError):  # any number may be stored
+            os.utime(path, (modified_s, modified_s))  # it decides between a dump and a log
+
+    def _copy(self, stream: IO[bytes], file: IO[bytes]) -> None:
+        while data := stream.read(_CHUNK_BYTES):
+            self._size += len(data)
+            if self._size > self._limit:
+                raise ImportFailedError(
+                    f"the unpacked files have more than {self._limit:,} bytes: raise --spool-limit"
+                )
+            with self._writing():
+                file.write(data)
+                file.flush()
+            self._console.show_progress(f"unpacking: {self._size / 2**20:,.1f} MiB")
+
+    @contextlib.contextmanager
+    def _writing(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise temporary_files_failed(self._directory, error) from None
+
+
+def files_at(paths: Iterable[Path], folder: Path) -> Iterator[PackedFile]:
+    """Yields files of a folder as if they were in a tar file."""
+    for path in paths:
+        with path.open("rb") as file:
+            yield PackedFile(str(path.relative_to(folder)), file, path.stat().st_mtime)
+
+
+def _is_needed(name: Path, kind: FileKind) -> bool:
+    if is_manifest(name):
+        return kind is FileKind.AOF_MANIFEST or name.stem.endswith(".aof")
+    return _is_data(name, kind) or name.name == "nodes.conf"
+
+
+def _is_data(name: Path, kind: FileKind) -> bool:
+    """Whether a file has data, or should have by its name: a damaged one must not be skipped."""
+    return kind in _DATA_KINDS or name.suffix in _DATA_SUFFIXES or is_manifest(name)
+
+
+def _choose(data: list[Path]) -> Path:
+    """Returns the only data file, or the data directory that has them all."""
+    if len(data) == 1:
+        return data[0]
+    folder = Path(os.path.commonpath([name.parent for name in data]))
+    is_one_directory = all(
+        (name.parent == folder and name.suffix in {".rdb", ".aof"})
+        or ((is_manifest(name) or is_part(name)) and folder in (name.parent, name.parent.parent))
+        for name in data
+    )
+    wholes = [name for name in data if not is_part(name)]
+    kinds = [name.suffix for name in wholes]
+    if not is_one_directory or len(kinds) > len(set(kinds)):
+        raise _several(wholes or data)
+    return folder
+
+
+def _several(names: list[Path]) -> SourceError:
+    listed = ", ".join(map(str, names[:_NAMED_FILES])) + ", ..." * (len(names) > _NAMED_FILES)
+    return SourceError(
+        f"it has the data of several servers or times ({listed}): unpack it, and give one"
+    )
