@@ -6,7 +6,6 @@ from hypothesis import strategies as st
 from tests.archive.histories import WRITER, Archived, history_of
 from tests.archive.memory_store import MemoryStore
 
-from quorate.archive import piece_file
 from quorate.archive.archive import Archive, find_archive
 from quorate.archive.contents import (
     DamageError,
@@ -91,7 +90,7 @@ def test_renamed_piece_is_noticed(first, last):
 
 def test_piece_of_a_later_release_is_no_damage(monkeypatch):
     with monkeypatch.context() as later:
-        later.setattr(piece_file, "FORMAT_VERSION", 2)
+        later.setattr("quorate.archive.contents.FORMAT_VERSION", 2)
         data = encode_piece(CONTENTS)
     with pytest.raises(LaterReleaseError, match="use that release"):
         decode_piece(data, PIECE, "there")

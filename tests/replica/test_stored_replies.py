@@ -1,4 +1,4 @@
-"""From level 2 on, the stored replies of all clients together are limited."""
+"""The limits on stored replies: of one session, and from level 2 on of all clients together."""
 
 import sys
 
@@ -13,10 +13,15 @@ from quorate.codec.batch import (
     Refusal,
     Submission,
     SubmissionOutcomes,
+    encode_batch,
 )
 from quorate.kv.formats.entries import decode_reply
+from quorate.kv.formats.short_writes import encode_command
 from quorate.kv.machine import KeyValueMachine
+from quorate.raft.entry import Entry, EntryKind
 from quorate.replica import sessions
+from quorate.replica.records import LevelChange
+from quorate.replica.replicated_state import ReplicatedState, encode_level
 from quorate.replica.session import Session
 from quorate.replica.sessions import UNUSED_PROTECTED_MS, SessionTable
 from quorate.replica.settings import SessionLimits
@@ -204,3 +209,15 @@ def test_sessions_without_writes_soon_give_way():
         assert each.open_session(OpenSession(), index=5, time_ms=late) == OpenedSession(5)
         outcomes = [submit(each, session, 0, 1, (b"w",), time_ms=late)[0] for session in (1, 2, 3)]
         assert outcomes == [b"W", b"W", Refusal.SESSION_EXPIRED]
+
+
+@pytest.mark.parametrize(("level", "refused"), [(4, [2, 1, 4]), (5, [2, 4])])
+def test_the_oldest_write_is_executed_from_level_5_on(level, refused):
+    sessions = SessionTable(SessionLimits(reply_bytes=1))
+    state = ReplicatedState(KeyValueMachine(), sessions, latest_level=level)
+    state.apply(Entry(1, 1, 0, EntryKind.LEVEL, encode_level(LevelChange(level, 1))))
+    state.apply(Entry(2, 1, 0, EntryKind.DATA, encode_batch([OpenSession()])))
+    for index, seq in enumerate((3, 2, 1, 4), 3):
+        write = Submission(2, 0, seq, (encode_command([b"APPEND", b"k", b"x"]),))
+        (result,) = state.apply(Entry(index, 1, 0, EntryKind.DATA, encode_batch([write])))
+        assert (result.outcomes == (Refusal.BEYOND_WINDOW,)) == (seq in refused)

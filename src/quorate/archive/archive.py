@@ -50,13 +50,7 @@ class Archive:
     """One cluster's archive. Any thread may use it. Its methods raise `ArchiveError`.
 
     Args:
-        store: the store that holds it.
-        cluster_id: the id of its cluster.
         folder: its folder in the store; by default the one that nodes write to.
-
-    Attributes:
-        cluster_id: the id of its cluster.
-        location: its name in messages to an operator.
     """
 
     def __init__(self, store: ObjectStore, cluster_id: str, folder: str | None = None) -> None:
@@ -64,6 +58,7 @@ class Archive:
         self._folder = names.folder_of(cluster_id) if folder is None else folder
         self.cluster_id = cluster_id
         self.location = store.location(self._folder.removesuffix("/"))
+        """Its name in messages to an operator."""
 
     def location_of(self, part: Piece | ArchivedSnapshot) -> str:
         return self._store.location(self._folder + part.name)
@@ -176,14 +171,7 @@ class Archive:
     def add_snapshot(
         self, file: Readable, location: str, writer: str, clock_offsets: ClockOffsets
     ) -> ArchivedSnapshot:
-        """Checks a snapshot file of a node, and copies it.
-
-        Args:
-            file: the snapshot.
-            location: its name in errors.
-            writer: the node's part of the object's name; see `names`.
-            clock_offsets: that node's offsets, which give a snapshot of level 1 its Unix time.
-        """
+        """Checks a node's snapshot file, which `location` names in errors, and copies it."""
         with reading(location):
             sections = read_sections(file, location)
             head = decode_section(next(sections, b"")).head

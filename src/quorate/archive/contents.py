@@ -33,12 +33,7 @@ ClockOffsets = Mapping[int, int]
 
 
 class PieceContents(NamedTuple):
-    """Consecutive committed entries.
-
-    Attributes:
-        entries: at least one entry.
-        clock_offsets: the writer's offsets, which give entries of level 1 their Unix time.
-    """
+    """One or more consecutive committed entries, and the clock offsets of their writer."""
 
     entries: tuple[Entry, ...]
     clock_offsets: ClockOffsets

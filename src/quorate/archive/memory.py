@@ -52,23 +52,19 @@ class Loss(msgspec.Struct, frozen=True):
 
 
 class ArchiveMemory(msgspec.Struct, frozen=True):
-    """One archive, as one node knows it.
-
-    Attributes:
-        location: the location of the cluster's folder.
-        witnesses: the object from which a restore of the latest state begins, and the last piece.
-        marker: the name of this node's marker; empty until it is written.
-        reached: the latest index that was restorable; gaps are known up to there.
-        gaps: the gaps that were not acknowledged.
-        loss: the first loss that was not acknowledged.
-    """
+    """One archive, as one node knows it."""
 
     location: str
     witnesses: tuple[Witness, ...] = ()
+    """The object from which a restore of the latest state begins, and the last piece."""
     marker: str = ""
+    """The name of this node's marker; empty until it is written."""
     reached: int = 0
+    """The latest index that was restorable; gaps are known up to there."""
     gaps: tuple[Gap, ...] = ()
+    """The gaps that were not acknowledged."""
     loss: Loss | None = None
+    """The first loss that was not acknowledged."""
 
     def with_witnesses(self, parts: Iterable[Piece | ArchivedSnapshot | None]) -> "ArchiveMemory":
         witnesses = (Witness(part.name, part.last) for part in parts if part is not None)
@@ -125,11 +121,7 @@ def save_memory(disk: Disk, memory: ArchiveMemory | None) -> None:
 
 
 def load_memory(disk: Disk) -> ArchiveMemory | None:
-    """Returns None if the node has never archived.
-
-    Raises:
-        DecodeError: the file is damaged.
-    """
+    """Returns None if the node has never archived. Raises `DecodeError` for a damaged file."""
     if FILE_NAME not in disk.names():
         return None
     content = read_file(disk, FILE_NAME)

@@ -22,18 +22,14 @@ Each piece costs a request during a restore, and a starting node lists them all.
 
 
 class ArchiveListing(NamedTuple):
-    """The end of an archive.
-
-    Attributes:
-        is_whole: whether it replaces all that was known.
-        floor: in a whole listing, the index up to which entries were removed, or never needed.
-        snapshot: the newest snapshot.
-        pieces: the pieces from some index on.
-    """
+    """The end of an archive."""
 
     is_whole: bool
+    """Whether it replaces all that was known."""
     floor: int
+    """In a whole listing, the index up to which entries were removed, or never needed."""
     snapshot: ArchivedSnapshot | None
+    """The newest snapshot."""
     pieces: list[Piece]
 
 
@@ -59,8 +55,6 @@ def list_end(
     """Lists what is new since a bookmark, or everything a node needs if objects have disappeared.
 
     Args:
-        archive: the archive; listing it may be slow.
-        bookmark: the result of `ArchiveView.bookmark`; None for a first listing.
         log_start: the index after which the node's log begins.
         is_thorough: whether to check all pieces after the snapshot, and not only the last one.
     """
@@ -87,7 +81,7 @@ def _list_additions(
     ending_from = min(snapshot_index, bookmark.ending_from) if is_thorough else bookmark.ending_from
     pieces = list(archive.pieces(ending_from=ending_from))
     if is_thorough:
-        is_intact = runs_of(pieces).reach(snapshot_index) >= bookmark.restorable_index
+        is_intact = _runs_of(pieces).reach(snapshot_index) >= bookmark.restorable_index
     else:
         is_intact = known is not None or first is None or archive.has(first.name)
     if not is_intact or known not in (None, *snapshots) or bookmark.piece not in (None, *pieces):
@@ -97,15 +91,11 @@ def _list_additions(
 
 
 class ArchiveView:
-    """The end of an archive, from listings and from the node's own writes.
-
-    Attributes:
-        snapshot: the newest snapshot.
-        last_piece: the piece with the latest entry.
-    """
+    """The end of an archive, from listings and from the node's own writes."""
 
     def __init__(self, *, floor: int = 0) -> None:
         self.snapshot: ArchivedSnapshot | None = None
+        """The newest snapshot."""
         self.last_piece: Piece | None = None
         self._first_piece: Piece | None = None
         self._floor = floor
@@ -180,14 +170,9 @@ class ArchiveView:
         return self.pieces_since_snapshot >= MAX_PIECES_PER_SNAPSHOT
 
     def takes_snapshot(self, *, index: int, size: int, log_start: int) -> bool:
-        """Whether to archive the node's snapshot.
+        """Whether to archive the node's snapshot, which has this index and `size` bytes.
 
         Where possible, snapshots get no more space in the archive than the log.
-
-        Args:
-            index: the index of its last entry.
-            size: its size in bytes.
-            log_start: the index after which the node's log begins.
         """
         return index > self._snapshot_index and (
             self.is_broken(log_start=log_start)
@@ -228,7 +213,7 @@ class Runs:
         return self._lasts[-1] if self._lasts else 0
 
 
-def runs_of(pieces: Iterable[Piece]) -> Runs:
+def _runs_of(pieces: Iterable[Piece]) -> Runs:
     runs = Runs()
     for piece in pieces:
         runs.add(piece.first, piece.last)
@@ -248,7 +233,7 @@ def find_gaps(archive: Archive, *, after: int, until: int) -> list[Gap]:
     If old objects were removed, the range before the first snapshot does not count as a gap.
     """
     snapshots = [snapshot.last for snapshot in archive.snapshots() if snapshot.last <= until]
-    runs = runs_of(archive.pieces_between(after + 1, until))
+    runs = _runs_of(archive.pieces_between(after + 1, until))
     gaps, reach = [], runs.reach(after)
     for index in snapshots:
         if index > reach + 1:

@@ -1,1 +1,1 @@
-
+"""Entries, records on the disk and messages between nodes, as bytes."""

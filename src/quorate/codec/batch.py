@@ -22,23 +22,18 @@ class Submission(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
     """Writes of one session with consecutive sequence numbers.
 
     Without commands it only keeps the session alive and acknowledges replies.
-
-    Attributes:
-        session: the session's id.
-        acked: the number up to which the owner needs no more replies, because it has received them
-            or timed out. No write up to this number is executed from now on.
-        first_seq: the sequence number of `commands[0]`; 1 or more.
-        commands: the commands, encoded for the state machine.
-        owner: the owner of the session, as in `OpenSession`. For any other owner the session does
-            not exist, so a client cannot use the session of a node or of another user by guessing
-            its id.
     """
 
     session: int
     acked: int
+    """The number up to which the owner needs no more replies, because it has received them or timed
+    out. No write up to this number is executed from now on."""
     first_seq: int
+    """The sequence number of `commands[0]`; 1 or more."""
     commands: tuple[bytes, ...]
     owner: int = 0
+    """The owner of the session, as in `OpenSession`. For any other owner the session does not
+    exist, so a client cannot use the session of a node or of another user by guessing its id."""
 
 
 class _SubmissionView(
@@ -56,21 +51,18 @@ class _SubmissionView(
 class OpenSession(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2, gc=False
 ):
-    """Opens a session. Its id is the index of the entry, so an entry opens at most one.
-
-    Attributes:
-        owner: for a client's session, the id of its user with a minus sign; 0 for `default`. The
-            bits above the lowest 32 of that id may hold a token that the client has chosen. The
-            session in which a node executes the writes of its plain connections has a positive
-            number made from the node and its data directory. Each node has at most one session,
-            and it is *ordered*: its writes take effect in the order of their numbers, without gaps.
-        incarnation: for a node's session, a number that grows with each session that the node
-            opens. An equal number finds the existing session, a greater one replaces that session,
-            and a smaller one is refused.
-    """
+    """Opens a session. Its id is the index of the entry, so an entry opens at most one."""
 
     owner: int = 0
+    """For a client's session, the id of its user with a minus sign; 0 for `default`. The bits above
+    the lowest 32 of that id may hold a token that the client has chosen. The session in which a
+    node executes the writes of its plain connections has a positive number made from the node and
+    its data directory. Each node has at most one session, and it is *ordered*: its writes take
+    effect in the order of their numbers, without gaps."""
     incarnation: int = 0
+    """For a node's session, a number that grows with each session that the node opens. An equal
+    number finds the existing session, a greater one replaces that session, and a smaller one is
+    refused."""
 
 
 BatchOperation = Submission | OpenSession
@@ -148,16 +140,11 @@ _results_decoder: msgspec.msgpack.Decoder[tuple[OperationResult, ...]] = msgspec
 
 
 def encode_batch(operations: tuple[BatchOperation, ...]) -> bytes:
-    """Encodes the operations of one entry."""
     return _encoder.encode(operations)
 
 
 def decode_batch(data: bytes) -> tuple[BatchOperation, ...]:
-    """Decodes the operations of one entry.
-
-    Raises:
-        DecodeError: the bytes are not a batch.
-    """
+    """Decodes the operations of one entry, or raises `DecodeError`."""
     try:
         return _batch_decoder.decode(data)
     except DECODER_ERRORS as error:
@@ -179,11 +166,7 @@ def encode_results(results: tuple[OperationResult, ...]) -> bytes:
 
 
 def decode_results(data: bytes) -> tuple[OperationResult, ...]:
-    """Decodes the results of a batch.
-
-    Raises:
-        DecodeError: the bytes are not results.
-    """
+    """Decodes the results of a batch, or raises `DecodeError`."""
     try:
         return _results_decoder.decode(data)
     except DECODER_ERRORS as error:

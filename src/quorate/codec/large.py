@@ -19,8 +19,8 @@ Parts = tuple[bytes, bytes, bytes]
 
 UNCOPIED_BYTES: Final = 64 * 1024
 """Data of at least this size is not copied. MessagePack gives it a four-byte length."""
-_MARK: Final = b"here is the data"
-_ENCODED_MARK: Final = b"\xc4\x10" + _MARK
+_PLACEHOLDER: Final = b"here is the data"
+_ENCODED_PLACEHOLDER: Final = b"\xc4\x10" + _PLACEHOLDER
 """MessagePack for up to 255 bytes: the length in one byte, and the bytes."""
 
 StructT = TypeVar("StructT")
@@ -41,19 +41,19 @@ def is_large_message(message: AppendEntries | Forward) -> bool:
 def encode_message_parts(message: AppendEntries | Forward) -> Parts:
     """Encodes a message with a single large entry, or with large data."""
     if isinstance(message, Forward):
-        return _split(encode_message, replace(message, data=_MARK), message.data)
+        return _split(encode_message, replace(message, data=_PLACEHOLDER), message.data)
     (entry,) = message.entries
-    return _split(encode_message, replace(message, entries=_marked(entry)), entry.data)
+    return _split(encode_message, replace(message, entries=_with_placeholder(entry)), entry.data)
 
 
 def encode_record_parts(record: WriteRecord | StartRecord) -> Parts:
     """Encodes a record with a single large entry."""
     if isinstance(record, StartRecord):
         (entry,) = record.write.entries
-        write = replace(record.write, entries=_marked(entry))
+        write = replace(record.write, entries=_with_placeholder(entry))
         return _split(encode_record, replace(record, write=write), entry.data)
     (entry,) = record.entries
-    return _split(encode_record, replace(record, entries=_marked(entry)), entry.data)
+    return _split(encode_record, replace(record, entries=_with_placeholder(entry)), entry.data)
 
 
 def record_size(record: WriteRecord) -> int:
@@ -63,12 +63,12 @@ def record_size(record: WriteRecord) -> int:
     return len(encode_record(record))
 
 
-def _marked(entry: Entry) -> tuple[Entry]:
-    return (replace(entry, data=_MARK),)
+def _with_placeholder(entry: Entry) -> tuple[Entry]:
+    return (replace(entry, data=_PLACEHOLDER),)
 
 
-def _split(encode: Callable[[StructT], bytes], marked: StructT, data: bytes) -> Parts:
-    """Encodes `marked`, and replaces the placeholder in it with the header for `data`."""
-    head, mark, tail = encode(marked).partition(_ENCODED_MARK)
-    assert mark
+def _split(encode: Callable[[StructT], bytes], struct: StructT, data: bytes) -> Parts:
+    """Encodes `struct`, and replaces the placeholder in it with the header for `data`."""
+    head, found, tail = encode(struct).partition(_ENCODED_PLACEHOLDER)
+    assert found
     return head + b"\xc6" + len(data).to_bytes(4), data, tail

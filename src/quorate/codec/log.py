@@ -11,22 +11,17 @@ from quorate.raft.snapshot import LogStart
 
 
 class SegmentHeader(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """The first record of each segment file. It repeats what would be lost with older segments.
-
-    Attributes:
-        format_version: the version of the log's format.
-        term: the current term when the segment was created.
-        voted_for: the vote in that term.
-        start: the entry after which the log began.
-        last_index: the index of the log's last entry, or of `start` if it was empty. Shows whether
-            removed segments held an entry that is still needed.
-    """
+    """The first record of each segment file. It repeats what would be lost with older segments."""
 
     format_version: int
     term: int
+    """The current term when the segment was created."""
     voted_for: NodeId | None
     start: LogStart
+    """The entry after which the log began."""
     last_index: int
+    """The index of the log's last entry, or of `start` if it was empty. Shows whether removed
+    segments held an entry that is still needed."""
 
 
 class WriteRecord(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -39,17 +34,13 @@ class WriteRecord(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 @final
 class StartRecord(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A `LogWrite` that first moves the beginning of the log, and then adds its entries.
-
-    Attributes:
-        start: the entry after which the log begins from now on.
-        last_index: the index of the log's last entry after the move; that of `start` if no entry
-            stayed. It is stored because the entries that determine it may be in removed segments.
-        write: the rest of the write.
-    """
+    """A `LogWrite` that first moves the beginning of the log, and then adds its entries."""
 
     start: LogStart
+    """The entry after which the log begins from now on."""
     last_index: int
+    """The index of the log's last entry after the move; that of `start` if no entry stayed. It is
+    stored because the entries that determine it may be in removed segments."""
     write: WriteRecord
 
 
@@ -64,11 +55,7 @@ def encode_record(record: LogRecord) -> bytes:
 
 
 def decode_record(data: bytes | memoryview) -> LogRecord:
-    """Decodes a record.
-
-    Raises:
-        DecodeError: the bytes are not a record.
-    """
+    """Raises `DecodeError` if the bytes are not a record."""
     try:
         return _decoder.decode(data)
     except DECODER_ERRORS as error:

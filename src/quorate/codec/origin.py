@@ -21,19 +21,16 @@ MAX_PREDECESSORS = 8
 
 
 class Origin(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The origin of a cluster, as `identity.json` and `Hello` hold it.
-
-    Attributes:
-        identity: 32 hexadecimal digits. Empty if it is not known, or if a node of an earlier
-            release has founded the cluster and it does not have level 7 yet.
-        founders: the data id of each node that the founding names. Empty if the cluster got its
-            identity with level 7.
-        predecessors: the clusters that it was restored or recovered from, newest first.
-    """
+    """The origin of a cluster, as `identity.json` and `Hello` hold it."""
 
     identity: Name = ""
+    """32 hexadecimal digits. Empty if it is not known, or if a node of an earlier release has
+    founded the cluster and it does not have level 7 yet."""
     founders: Annotated[dict[NodeId, Name], msgspec.Meta(max_length=MAX_MEMBERS)] = {}
+    """The data id of each node that the founding names. Empty if the cluster got its identity with
+    level 7."""
     predecessors: Annotated[tuple[Predecessor, ...], msgspec.Meta(max_length=MAX_PREDECESSORS)] = ()
+    """The clusters that it was restored or recovered from, newest first."""
 
     def lineage(self, cluster_id: str) -> tuple[Predecessor, ...]:
         """Returns the predecessors for a cluster made from this one, whose id is `cluster_id`."""
@@ -46,12 +43,7 @@ NO_ORIGIN = Origin()
 def new_origin(
     founders: Mapping[NodeId, str], predecessors: tuple[Predecessor, ...] = ()
 ) -> Origin:
-    """Returns the origin of a new cluster.
-
-    Args:
-        founders: the data id of each node that founds it.
-        predecessors: the `lineage` of the cluster whose data it starts with.
-    """
+    """Returns the origin of a new cluster. `predecessors` is the `lineage` of its source."""
     ordered = dict(sorted(founders.items()))
     return Origin(identity=identity_from(ordered), founders=ordered, predecessors=predecessors)
 

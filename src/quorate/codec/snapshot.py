@@ -17,16 +17,12 @@ class SnapshotHeader(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class SnapshotEnd(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """The last record of a snapshot file. A file without it was cut off.
-
-    Attributes:
-        sections: the number of sections.
-        checksum: CRC32C of all records before this one. It proves that all sections belong to one
-            snapshot: chunks from two nodes' snapshots could each be valid alone.
-    """
+    """The last record of a snapshot file. A file without it was cut off."""
 
     sections: int
     checksum: int
+    """CRC32C of all records before this one. It proves that all sections belong to one snapshot:
+    chunks from two nodes' snapshots could each be valid alone."""
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -39,11 +35,7 @@ def encode_snapshot_record(record: SnapshotHeader | SnapshotEnd) -> bytes:
 
 
 def decode_snapshot_header(data: bytes) -> SnapshotHeader:
-    """Decodes the first record.
-
-    Raises:
-        DecodeError: the bytes are not a header.
-    """
+    """Decodes the first record, or raises `DecodeError`."""
     try:
         return _header_decoder.decode(data)
     except DECODER_ERRORS as error:
@@ -51,11 +43,7 @@ def decode_snapshot_header(data: bytes) -> SnapshotHeader:
 
 
 def decode_snapshot_end(data: bytes) -> SnapshotEnd:
-    """Decodes the last record.
-
-    Raises:
-        DecodeError: the bytes are not an end record.
-    """
+    """Decodes the last record, or raises `DecodeError`."""
     try:
         return _end_decoder.decode(data)
     except DECODER_ERRORS as error:

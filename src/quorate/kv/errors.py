@@ -2,16 +2,12 @@
 
 
 class RefusedError(Exception):
-    """A command is refused, or has failed and changed nothing.
-
-    Attributes:
-        code: first word of the error reply.
-        text: the rest of the error reply.
-    """
+    """A command is refused, or has failed and changed nothing."""
 
     def __init__(self, text: str, *, code: str = "ERR") -> None:
         super().__init__(f"{code} {text}")
         self.code = code
+        """The first word of the error reply, and `text` is the rest."""
         self.text = text
 
 
@@ -19,6 +15,7 @@ class TooMuchWorkError(RefusedError):
     """A command would take more steps than are left; see `Context.spend`."""
 
 
+REPLY_TOO_LONG = "reply exceeds maximum allowed size"
 _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
 
 
@@ -48,6 +45,10 @@ class TooManyChangesError(NoRoomError):
 def out_of_memory() -> RefusedError:
     """Returns the error for a write that may add data beyond `maxmemory`."""
     return RefusedError(_OUT_OF_MEMORY, code="OOM")
+
+
+def reply_too_long(limit: int) -> RefusedError:
+    return RefusedError(f"{REPLY_TOO_LONG} ({limit} bytes)")
 
 
 class MalformedError(ValueError):

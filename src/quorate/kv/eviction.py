@@ -59,7 +59,6 @@ class Evictor:
     """Makes room in a keyspace whose policy evicts.
 
     Args:
-        context: has the keyspace, the random numbers and the ceiling on work.
         count_steps: adds work to the present entry. Evictions do not count towards the ceiling of
             the write that they precede.
     """
@@ -150,23 +149,14 @@ class Evictor:
 
 
 class _Sweep:
-    """The candidates of one database. Only evictions may change the database meanwhile.
-
-    Args:
-        database: holds the keys.
-        hand: the position behind which the sweep begins; empty for the first key.
-        is_volatile: whether only keys with a deadline are candidates.
-
-    Attributes:
-        database: holds the keys.
-        hand: the position behind the last key that was taken or skipped.
-        is_exhausted: whether a whole round has had no candidate.
-    """
+    """The candidates of one database. Only evictions may change the database meanwhile."""
 
     def __init__(self, database: Database, hand: bytes, *, is_volatile: bool) -> None:
         self.database = database
         self.hand = hand
+        """The position behind the last key that was taken or skipped; empty before the first."""
         self.is_exhausted = False
+        """Whether a whole round has had no candidate."""
         self._is_volatile = is_volatile
         self._page: list[tuple[bytes, bytes]] = []  # positions and keys; the next one is last
         self._behind_page = hand
@@ -221,20 +211,12 @@ class _Sweep:
 
 
 class Victims:
-    """One run of evictions. Nothing else may change the keyspace meanwhile.
-
-    Args:
-        keyspace: has a policy that evicts.
-        random: chooses among the databases, and the victims of `volatile-random`.
-
-    Attributes:
-        steps: the work so far.
-        is_exhausted: whether the run has found nothing more to evict.
-    """
+    """One run of evictions. Nothing else may change the keyspace meanwhile."""
 
     def __init__(self, keyspace: Keyspace, random: Random) -> None:
         self.steps = 0
         self.is_exhausted = False
+        """Whether the run has found nothing more to evict."""
         self._keyspace = keyspace
         self._random = random
         self._counters = keyspace.use_counters

@@ -7,22 +7,17 @@ from quorate.kv.data.settings import ClusterSettings
 
 
 class Figures(msgspec.Struct, frozen=True):
-    """What the state machine holds at one time.
-
-    Attributes:
-        databases: by number: how many keys there are, how many expire, and their mean time to live
-            in milliseconds.
-        data_bytes: their computed memory.
-        settings: the settings of the cluster.
-        scripts: the stored scripts and libraries.
-        waiting_to_be_freed: how many large values and databases are removed and not yet freed.
-    """
+    """What the state machine holds at one time."""
 
     databases: list[tuple[int, int, int]]
+    """By number: how many keys there are, how many expire, and their mean time to live in
+    milliseconds."""
     data_bytes: int
+    """Their computed memory."""
     settings: ClusterSettings
     scripts: ScriptFigures = ScriptFigures()
     waiting_to_be_freed: int = 0
+    """How many large values and databases are removed and not yet freed."""
 
     @property
     def can_evict(self) -> bool:

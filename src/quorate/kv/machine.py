@@ -48,13 +48,12 @@ from quorate.slices import pause_point
 
 
 class KeyValueMachine:
-    """Executes commands.
+    """A `StateMachine` and a `LeveledMachine`; those interfaces explain most of its methods.
 
     Args:
         max_value_bytes: the longest value that is accepted. All nodes of a cluster have to begin
             with equal limits; later the limit comes with a snapshot. Level 2 raises the default one
             to `LARGEST_VALUE_BYTES`.
-        steps_per_pause: see `Context`.
     """
 
     def __init__(
@@ -77,7 +76,6 @@ class KeyValueMachine:
     # ------------------------------------------------------------------ entries
 
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
-        """Begins with the next entry of the log; see `LeveledMachine`."""
         self._note_figures()
         if level >= Since.LOGGED_COMMANDS:
             if level != self._context.level:
@@ -92,20 +90,16 @@ class KeyValueMachine:
 
     @property
     def entry_steps(self) -> int:
-        """The work of the present entry so far."""
         return self._writes.entry_steps
 
     @property
     def is_entry_spent(self) -> bool:
-        """See `LeveledMachine`."""
         return self._writes.is_entry_spent
 
     def set_origin(self, date_ms: int) -> None:
-        """See `LeveledMachine`."""
         self._keyspace.clock.origin_ms = date_ms
 
     def shift_dates(self, shift_ms: int, *, index: int) -> None:
-        """See `LeveledMachine`."""
         self._keyspace.clock.shift_ms = shift_ms
         self._keyspace.clock.shifted_index = index
 
@@ -116,7 +110,7 @@ class KeyValueMachine:
 
     @property
     def stored_reply_bytes(self) -> int | None:
-        """See `LeveledMachine`. The longest reply fits, once older replies are dropped."""
+        """The longest reply fits, once older replies are dropped."""
         if self._context.level < Since.FITTED_MEMORY:
             return None
         return self._keyspace.max_reply_bytes // 4 * 5
@@ -168,14 +162,12 @@ class KeyValueMachine:
     # ------------------------------------------------------------------ reads
 
     def query(self, query: Query) -> Reply:
-        """Executes a read."""
         self._running = query
         reply = self._reads.execute(query)
         self._running = None
         return reply
 
     def set_date(self, date_ms: int) -> None:
-        """Sets the present Unix time for reads."""
         self._reads.date_ms = date_ms
 
     @property
@@ -253,7 +245,6 @@ class KeyValueMachine:
     # ------------------------------------------------------------------ the whole state
 
     def snapshot(self) -> Iterator[bytes]:
-        """Returns the state as of now in sections, even while further entries are applied."""
         if self._context.level < Since.LOGGED_COMMANDS:
             return level1.snapshot(self._keyspace)
         return sections.snapshot(
@@ -276,7 +267,6 @@ class KeyValueMachine:
             self._user_table.replace(users)
 
     def begin_history(self, *, date_ms: int, least_token: int) -> None:
-        """See `LeveledMachine`."""
         tokens, clock = self._keyspace.tokens, self._keyspace.clock
         tokens.skip(elapsed_ms=date_ms - clock.date_of(clock.now_ms), least=least_token)
         tokens.take(date_ms)  # the cluster's own date may not catch up before the first write
@@ -293,7 +283,6 @@ class KeyValueMachine:
             self._keyspace.subscribers.drop(node)
 
     def free(self) -> bool:
-        """Frees some memory of what was removed. Returns whether there is more."""
         return self._keyspace.free()
 
     def move(self, mover: Mover) -> Iterator[None]:
@@ -308,13 +297,11 @@ class KeyValueMachine:
                 yield
 
     def dismantle(self) -> Iterator[None]:
-        """Frees the keys, some with each step. The machine cannot be used afterwards."""
         self._keyspace.abandon()
         while self._keyspace.free():
             yield
 
     def digest(self) -> bytes:
-        """Returns a checksum of the whole state. Equal machines have equal checksums."""
         if self._context.level < Since.LOGGED_COMMANDS:
             return level1.digest(self._keyspace)
         return sections.digest(self._keyspace, self.users)

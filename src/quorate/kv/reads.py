@@ -17,7 +17,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.data.database import Database
 from quorate.kv.data.events.records import KeysRead
 from quorate.kv.data.keyspace import KeyCounts, Keyspace
-from quorate.kv.errors import RefusedError
+from quorate.kv.errors import REPLY_TOO_LONG, RefusedError, reply_too_long
 from quorate.kv.formats.entries import LONG_WRITE_BYTES, LoggedTransaction, LongTransaction
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command, Returns
@@ -27,7 +27,6 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, ErrorReply, Reply
 from quorate.slices import in_parts
 
-REPLY_TOO_LONG: Final = "reply exceeds maximum allowed size"
 _MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
 
 _NEXT_POSITION: Final = -(2**32)
@@ -38,17 +37,7 @@ _VALUES: Final = Returns.VALUES
 
 @mypyc_attr(acyclic=True)
 class Query:
-    """A read. Queries may be shared, so only a new `copy` is changed.
-
-    Attributes:
-        command: the command to execute.
-        arguments: its name and arguments.
-        database: the number of the connection's database.
-        max_reply_bytes: a reply must not be larger.
-        user: the id of the sender; None for the node itself.
-        touches: whether it counts as a use of its keys, which protects them from eviction.
-        reader: the tracker for which `KeysTracked` reports its keys; 0 for none.
-    """
+    """A read. Queries may be shared, so only a new `copy` is changed."""
 
     __slots__ = (
         "arguments",
@@ -73,11 +62,15 @@ class Query:
     ) -> None:
         self.command = command
         self.arguments = arguments
+        """They begin with the command's name."""
         self.database = database
         self.max_reply_bytes = max_reply_bytes
         self.user = user
+        """The id of the sender; None for the node itself."""
         self.touches = touches
+        """Whether it counts as a use of its keys, which protects them from eviction."""
         self.reader = reader
+        """The tracker for which `KeysTracked` reports its keys; 0 for none."""
 
     def copy(self) -> "Query":
         return Query(
@@ -129,18 +122,11 @@ def read(*arguments: bytes, database: int = 0) -> Query:
 
 
 class ReadExecutor:
-    """Executes queries, and reports their keys for statistics, tracking and eviction.
-
-    Args:
-        context: has the keyspace and the level in force.
-        user_table: decides on permissions.
-
-    Attributes:
-        date_ms: the present Unix time.
-    """
+    """Executes queries, and reports their keys for statistics, tracking and eviction."""
 
     def __init__(self, context: Context, user_table: UserTable) -> None:
         self.date_ms = 0
+        """The present Unix time."""
         self._context = context
         self._keyspace: Keyspace = context.keyspace
         self._user_table = user_table
@@ -212,7 +198,7 @@ class ReadExecutor:
             except RefusedError as error:
                 return transactions.aborted(error)
             if is_limited_by_query and is_too_long(reply):
-                raise RefusedError(f"{REPLY_TOO_LONG} ({query.max_reply_bytes} bytes)")
+                raise reply_too_long(query.max_reply_bytes)
             if type(reply) is not ErrorReply:
                 self._note_read(transactions.TRANSACTED[arguments[0]], arguments, reply, query)
             replies.append(reply)

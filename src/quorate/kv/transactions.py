@@ -13,7 +13,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
 from quorate.kv.data.keyspace import DATABASES, Keyspace
-from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError
+from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, reply_too_long
 from quorate.kv.formats.entries import Watched
 from quorate.kv.table.context import Context
 from quorate.kv.table.definition import Command
@@ -108,9 +108,7 @@ class Execution:
                 raise
             reply = self._count_failure(context, error)
         if self._reply_bytes > 2 * self._max_reply_bytes:
-            raise RefusedError(
-                f"reply exceeds maximum allowed size ({self._max_reply_bytes} bytes)"
-            )
+            raise reply_too_long(self._max_reply_bytes)
         if command.writes(arguments):
             context.check_memory(may_add_data=command.may_add_data)
         return reply

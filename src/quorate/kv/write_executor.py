@@ -73,22 +73,15 @@ _NIL_REPLIES: Final = (encode_reply(None), encode_reply(NULL_ARRAY))
 
 
 class WriteExecutor:
-    """Executes decoded writes, and counts their work.
-
-    Args:
-        context: has the keyspace, and the index and level of the present entry.
-        user_table: decides on permissions.
-
-    Attributes:
-        position: that of the last command in its entry; random numbers depend on it.
-        entry_steps: the work of the present entry so far; read-only.
-        is_entry_spent: see `LeveledMachine`; read-only.
-    """
+    """Executes decoded writes, and counts their work."""
 
     def __init__(self, context: Context, user_table: UserTable) -> None:
         self.position = 0
+        """The position of the last command in its entry; random numbers depend on it."""
         self.entry_steps = 0
+        """The work of the present entry so far; read-only."""
         self.is_entry_spent = False
+        """See `LeveledMachine`; read-only."""
         self._context = context
         self._keyspace: Keyspace = context.keyspace
         self._user_table = user_table

@@ -42,12 +42,7 @@ def _extend_without_copy(checksum: int, result: OperationResult) -> int:
 
 
 class Window:
-    """The checksums of consecutive entries.
-
-    Attributes:
-        first_index: the index of the first entry; read-only.
-        next_index: the index after the last entry; read-only.
-    """
+    """The checksums of the entries from `first_index` to before `next_index`; both read-only."""
 
     def __init__(self) -> None:
         self.first_index = 0

@@ -33,9 +33,7 @@ class ContentsHash(Protocol):
         """Hashes the next section, a part with each step."""
         ...
 
-    def digest(self) -> bytes:
-        """Returns the result."""
-        ...
+    def digest(self) -> bytes: ...
 
 
 class OrderedHash:
@@ -75,18 +73,11 @@ def digest_in_steps(sections: Iterator[bytes], machine: ContentsHash) -> Iterato
 
 
 class Digester:
-    """Computes this node's digest in each round of comparison.
+    """Computes this node's digest in each round of comparison. The attributes are read-only.
 
     Args:
-        taker: takes the snapshots of the same state.
         new_hash: creates a hash that suits the state machine. Without it, rounds are missed.
         log_end: index and term of the last entry that the log had at the start.
-
-    Attributes:
-        round: this node's part in the latest round; read-only.
-        is_walking: whether its digest is being computed; read-only.
-        due_at: when to call `advance` next, while `is_walking`; read-only.
-        duration_us: how long the latest digest has taken, or has taken so far; read-only.
     """
 
     def __init__(
@@ -96,9 +87,12 @@ class Digester:
         log_end: tuple[int, int],
     ) -> None:
         self.round: Round | None = None
+        """This node's part in the latest round."""
         self.is_walking = False
         self.due_at = 0
+        """When to call `advance` next, while `is_walking`."""
         self.duration_us = 0
+        """How long the latest digest has taken, or has taken so far."""
         self._taker = taker
         self._new_hash = new_hash
         self._log_end = log_end

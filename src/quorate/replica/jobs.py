@@ -12,24 +12,17 @@ from quorate.slices import Slicer, SliceTimer
 
 
 class Jobs:
-    """Runs one job at a time on the state.
-
-    Args:
-        timer: decides where slices end; see `Slicer`.
-        taker: takes the snapshots, which have to wait while a job is paused.
-
-    Attributes:
-        is_busy: whether a job is paused; read-only.
-        are_held: while it is set, no job begins, because the data is being moved in memory.
-        began_at: the start time of the last job that paused; read-only.
-        paused_at: when a job was last found paused; None if none ever was. Read-only.
-    """
+    """Runs one job at a time on the state."""
 
     def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
         self.is_busy = False
+        """Whether a job is paused; read-only."""
         self.are_held = False
+        """While it is set, no job begins, because the data is being moved in memory."""
         self.began_at = 0
+        """The start time of the last job that paused; read-only."""
         self.paused_at: int | None = None
+        """When a job was last found paused; None if none ever was. Read-only."""
         self.timer = timer
         self._slicer = Slicer(timer)
         self._taker = taker

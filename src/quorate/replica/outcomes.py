@@ -8,18 +8,13 @@ from quorate.codec.batch import OperationResult
 
 
 class Completed(msgspec.Struct, frozen=True, gc=False):
-    """The operation went through the log; `result` may still say that it was refused.
-
-    Attributes:
-        ticket: identifies the operation.
-        result: what applying the operation returned.
-        from_peer: another node sent the result. It is well formed and fits the operation, but
-            this node has not checked it by applying the entry.
-    """
+    """The operation went through the log; `result` may still say that it was refused."""
 
     ticket: int
     result: OperationResult
     from_peer: bool = False
+    """Another node sent the result. It is well formed and fits the operation, but this node has not
+    checked it by applying the entry."""
 
 
 class NotProposed(msgspec.Struct, frozen=True, gc=False):

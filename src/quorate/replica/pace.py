@@ -41,27 +41,21 @@ _MAX_GOALS: Final = 16_384
 
 
 class Pace:
-    """The stalls and the lag of one replica. The attributes are read-only.
-
-    Args:
-        max_lag_us: the lag beyond which the node is far behind.
-
-    Attributes:
-        check_at: unless a job is paused, `update` has nothing to do before this time.
-        are_writes_stalled: whether a new write would wait behind a long command.
-        long_stall_at: when this node or its leader was last in a long stall.
-        lag_us: how long ago a majority was where this node is now.
-        is_far_behind: whether the lag has exceeded its limit, and has not become small since.
-        are_reports_late: whether the lag may be much greater than `lag_us`.
-    """
+    """The stalls and the lag of one replica. The attributes are read-only."""
 
     def __init__(self, raft: Raft, jobs: Jobs, taker: SnapshotTaker, max_lag_us: int) -> None:
         self.check_at = 0
+        """Unless a job is paused, `update` has nothing to do before this time."""
         self.are_writes_stalled = False
+        """Whether a new write would wait behind a long command."""
         self.long_stall_at = -AFTERMATH_US
+        """When this node or its leader was last in a long stall."""
         self.lag_us = 0
+        """How long ago a majority was where this node is now."""
         self.is_far_behind = False
+        """Whether the lag has exceeded `max_lag_us`, and has not become small since."""
         self.are_reports_late = False
+        """Whether the lag may be much greater than `lag_us`."""
         self._raft = raft
         self._jobs = jobs
         self._taker = taker
@@ -111,7 +105,7 @@ class Pace:
         self.check_at = now if is_stalled else self._checked_at + _CHECK_PERIOD_US
 
     def note_confirmed_read(self) -> None:
-        """Takes the present delay of the reports for the usual one."""
+        """Treats the present delay of the reports as normal from now on."""
         self.are_reports_late, self._least_offset_us = False, None
 
     def _measure_delay(self, now: int) -> None:

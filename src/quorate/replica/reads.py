@@ -87,14 +87,9 @@ class ReadsBeforeWrites(Generic[QueryT, ResultT]):
         self._answered: list[ReadAnswered] = []
 
     def add(self, ticket: int, query: QueryT, *, session: int, seq: int) -> None:
-        """Adds a read, before the write is submitted.
+        """Adds a read, before the write with this number is submitted. The numbers never fall.
 
-        Args:
-            ticket: identifies the read.
-            query: what to read.
-            session: the session of the write. Reads that wait for writes of an earlier session are
-                dropped.
-            seq: the sequence number of the write; never less than in the previous call.
+        Reads that wait for writes of an earlier session are dropped.
         """
         if session != self._session:
             self._session = session

@@ -18,17 +18,14 @@ from quorate.raft.entry import Entry
 
 
 class Calendar(NamedTuple):
-    """The dates of a cluster, as of one entry.
-
-    Attributes:
-        stored_offset_ms: the stored date minus cluster time. It only grows.
-        shift_ms: the shown date minus the stored one.
-        corrected_index: the index of the last entry that corrected the date; 0 if none did.
-    """
+    """The dates of a cluster, as of one entry."""
 
     stored_offset_ms: int = 0
+    """The stored date minus cluster time. It only grows."""
     shift_ms: int = 0
+    """The shown date minus the stored one."""
     corrected_index: int = 0
+    """The index of the last entry that corrected the date; 0 if none did."""
 
     @property
     def offset_ms(self) -> int:
@@ -49,40 +46,29 @@ class Calendar(NamedTuple):
 
 
 class LevelChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The data of an entry that sets the level.
-
-    Attributes:
-        level: the feature level from this entry on.
-        date_ms: the Unix time from which the cluster's date starts. Keys expire by that date.
-        draft: the number of the level's draft; `encode_level` stores that of this release.
-    """
+    """The data of an entry that sets the level."""
 
     level: int
     date_ms: int
+    """The Unix time from which the cluster's date starts. Keys expire by that date."""
     draft: int = 0
+    """The number of the level's draft; `encode_level` stores that of this release."""
 
 
 class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The header of every section of a snapshot.
-
-    Attributes:
-        last_applied: index of the last entry applied.
-        last_applied_term: its term.
-        time_ms: cluster time of that entry.
-        level: the feature level in force. At level 1 neither this field nor the next is stored.
-        date_offset_ms: the stored date minus cluster time; see `Calendar`.
-        draft: the number of the level's draft. It is not stored for a released level.
-        date_shift_ms: see `Calendar`. This field and the next are stored only after a correction.
-        date_corrected_index: see `Calendar`.
-    """
+    """The header of every section of a snapshot."""
 
     last_applied: int
     last_applied_term: int
     time_ms: int
+    """The cluster time of the last entry applied."""
     level: int = 1
+    """The feature level in force. At level 1 neither this field nor the next is stored."""
     date_offset_ms: int = 0
     draft: int = 0
+    """The number of the level's draft. It is not stored for a released level."""
     date_shift_ms: int = 0
+    """This field and the next are stored only after a correction."""
     date_corrected_index: int = 0
 
     @property
@@ -91,18 +77,12 @@ class SectionHead(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class StateSection(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A part of the replicated state in a snapshot.
-
-    Attributes:
-        head: identical in all sections of a snapshot.
-        number: the position of the section in the snapshot, starting at 1.
-        is_last: whether no section follows.
-        sessions: sections of the session table.
-        machine: sections of the state machine.
-    """
+    """A part of the replicated state in a snapshot."""
 
     head: SectionHead
+    """Identical in all sections of a snapshot."""
     number: int
+    """The position of the section in the snapshot, starting at 1."""
     is_last: bool
     sessions: list[bytes]
     machine: list[bytes]

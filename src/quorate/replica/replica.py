@@ -66,18 +66,7 @@ While clients write, the leader appends none of its own.
 
 
 class ReplicaReady:
-    """Work for the driver; each list is in order.
-
-    Attributes:
-        messages: send these to other nodes immediately.
-        write: make this durable, then call `Replica.persisted`.
-        chunks_to_send: read these chunks of the local snapshot and send them; see `ChunkToSend`.
-        received_chunks: write these chunks of the leader's snapshot, then call
-            `Replica.chunk_written` for each.
-        snapshot_part: write this, then call `Replica.snapshot_written` or `snapshot_failed`.
-        restore_from: read the sections of this snapshot and pass them to `Replica.restore`, in
-            order.
-    """
+    """Work for the driver; each list is in order."""
 
     def __init__(
         self,
@@ -86,35 +75,27 @@ class ReplicaReady:
         restore_from: SnapshotMetadata | None = None,
     ) -> None:
         self.messages = of_raft.messages
+        """Send these to other nodes immediately."""
         self.write = of_raft.write
+        """Make this durable, then call `Replica.persisted`."""
         self.chunks_to_send = of_raft.chunks
+        """Read these chunks of the local snapshot and send them; see `ChunkToSend`."""
         self.received_chunks = of_raft.received
+        """Write these chunks of the leader's snapshot, then call `Replica.chunk_written` for
+        each."""
         self.snapshot_part = snapshot_part
+        """Write this, then call `Replica.snapshot_written` or `snapshot_failed`."""
         self.restore_from = restore_from
+        """Read the sections of this snapshot and pass them to `Replica.restore`, in order."""
 
 
 class Replica(Generic[QueryT, ResultT]):
-    """One node's copy of a replicated state machine.
+    """One node's copy. Its attributes are read-only, except for `jobs` and `digester`.
 
     Args:
         raft: the consensus core; only this replica may change it from now on.
-        new_state: makes an empty state machine with its sessions.
-        limits: this node's limits on batches and on bytes in flight.
-        snapshots: when and how fast snapshots are taken.
-        raft_state_bytes: how much Raft state the disk holds.
         timer: decides where slices end. Without one, all work is done at once.
-        new_hash: creates the hash for digests of the state machine; see `Digester`.
         holds_entries: whether the state must not change while its sections are fetched.
-
-    Attributes:
-        raft: what this node knows of the cluster; read-only.
-        jobs: runs long reads, and reports whether the state is busy.
-        pace: whether long commands hold the node up, or it is far behind; read-only.
-        taker: takes the snapshots; read-only.
-        checksums: the checksums of recently applied entries; read-only.
-        digester: computes digests of the state.
-        raft_state_bytes: how much Raft state the disk holds; read-only.
-        moved_at: when a part of a large message was last received from a peer or delivered to one.
     """
 
     def __init__(
@@ -138,7 +119,9 @@ class Replica(Generic[QueryT, ResultT]):
         self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
         self._peer_reports: dict[NodeId, bytes] = {}
         self.raft_state_bytes = raft_state_bytes
+        """How much Raft state the disk holds."""
         self.moved_at: int | None = None
+        """When a part of a large message was last received from a peer or delivered to one."""
         self._raft = raft
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # being applied
@@ -336,11 +319,7 @@ class Replica(Generic[QueryT, ResultT]):
     # ------------------------------------------------------------------ the other nodes
 
     def receive(self, sender: NodeId, message: PeerMessage, now: int) -> bool:
-        """Handles a message from another node.
-
-        Returns:
-            Whether the driver has to run a turn. Most messages to a leader do not require one.
-        """
+        """Returns whether the driver has to run a turn. Most messages to a leader need none."""
         if type(message) is ReplicaReport:
             self._peer_reports[sender] = message.data
             return False
@@ -391,7 +370,6 @@ class Replica(Generic[QueryT, ResultT]):
         self._submissions.interrupt(except_term=None)  # their results would come from this state
 
     def set_quarantined_peers(self, peers: list[NodeId]) -> None:
-        """Records which other nodes are quarantined."""
         self._raft.set_quarantined_peers(peers)
 
     def change_configuration(self, configuration: Configuration, now: int) -> ChangeRefusal | None:
@@ -444,12 +422,7 @@ class Replica(Generic[QueryT, ResultT]):
         self._raft.hold_log(after=after)
 
     def snapshot_written(self, stored: StoredSnapshot | None, now: int) -> None:
-        """Reports that a part of a snapshot is written.
-
-        Args:
-            stored: the whole snapshot, if this was its last part and all of it is durable.
-            now: monotonic time in microseconds.
-        """
+        """Reports that a part is written; with `stored`, that the whole snapshot is durable."""
         self.taker.written(now)
         if stored is not None:
             self._raft.compact(stored.metadata, stored.size, now)

@@ -50,18 +50,7 @@ It allows about 30,000 keys a second. With shorter pauses, commands wait noticea
 
 
 class ReplicatedState(Generic[QueryT, ResultT]):
-    """A state machine and the sessions above it, fed with committed entries.
-
-    Args:
-        machine: executes the commands; only this object may use it from now on.
-        sessions: the session table; only this object may change it from now on.
-        latest_level: the highest feature level at which this node can apply entries.
-
-    Attributes:
-        is_entry_open: whether `apply` has begun and not ended. If it has paused (`quorate.slices`),
-            the entry is half applied, and nothing else may use the machine.
-        calendar: gives the dates from level 2 on; read-only.
-    """
+    """Applies committed entries to a machine and its sessions. Nothing else may change them."""
 
     def __init__(
         self,
@@ -71,7 +60,10 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         latest_level: int = 1,
     ) -> None:
         self.latest_level = latest_level
+        """The highest feature level at which this node can apply entries."""
         self.is_entry_open = False
+        """Whether `apply` has begun and not ended. If it has paused (`quorate.slices`), the entry
+        is half applied, and nothing else may use the machine."""
         self._machine = machine
         self._leveled = machine if isinstance(machine, LeveledMachine) else None
         self._sessions = sessions
@@ -80,6 +72,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         self._time_ms = 0
         self._level = 1
         self.calendar = Calendar()
+        """Gives the dates from level 2 on; read-only."""
         self._sections = 0
         self._is_restored = False
         self._restored_head: SectionHead | None = None
@@ -101,7 +94,6 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
     @property
     def last_applied_term(self) -> int:
-        """The term of the last entry applied."""
         return self._last_applied_term
 
     @property
@@ -131,7 +123,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
     def apply(
         self, entry: Entry, reads: ReadsBeforeWrites[QueryT, ResultT] | None = None
     ) -> tuple[OperationResult, ...]:
-        """Applies the next committed entry.
+        """Applies the next committed entry, and returns the result of each operation in it.
 
         Sessions expire first, whatever the entry holds, so that the log alone decides whether an
         operation finds its session.
@@ -139,13 +131,6 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         The data of a committed entry is a batch with at most one `OpenSession`: the leader composes
         it, and checks batches of other nodes before it proposes them. Anything else is our bug,
         and asserted: every node would hit it, and no result would be right.
-
-        Args:
-            entry: a committed entry with index `last_applied + 1`.
-            reads: the reads to answer just before the writes that follow them.
-
-        Returns:
-            The result of each operation in the entry, in order; nothing for other entries.
         """
         assert entry.index == self._last_applied + 1, "entries are applied one after the other"
         assert entry.time_ms >= self._time_ms, "cluster time never goes back"
@@ -346,20 +331,13 @@ class ReplicatedState(Generic[QueryT, ResultT]):
 
 
 class StateInUse(Generic[QueryT, ResultT]):
-    """The state that a node uses, the one that it restores, and old ones to be freed.
-
-    Args:
-        new_state: makes an empty state.
-
-    Attributes:
-        state: the state as of the last entry applied.
-        restored_bytes: how much of the snapshot being restored was read.
-    """
+    """The state that a node uses, the one that it restores, and old ones to be freed."""
 
     def __init__(self, new_state: Callable[[], ReplicatedState[QueryT, ResultT]]) -> None:
         self._new_state = new_state
         self.state = new_state()
         self.restored_bytes = 0
+        """How much of the snapshot being restored was read."""
         self._restoring: ReplicatedState[QueryT, ResultT] | None = None
         self._old: Iterator[None] | None = None
         self._last_turn = 0
@@ -368,7 +346,6 @@ class StateInUse(Generic[QueryT, ResultT]):
 
     @property
     def is_restoring(self) -> bool:
-        """Whether a snapshot is being restored."""
         return self._restoring is not None
 
     @property

@@ -22,18 +22,12 @@ class RoundState(enum.StrEnum):
 
 
 class Round(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One node's part in a round.
-
-    Attributes:
-        index: the index of the round's entry.
-        time_ms: its cluster time.
-        is_repeat: whether it repeats a round that a node skipped.
-        state: how far this node has come.
-        digest: empty unless the state is `DONE`.
-    """
+    """One node's part in the round of the entry with this index and cluster time."""
 
     index: int
     time_ms: int
     is_repeat: bool
+    """Whether it repeats a round that a node skipped."""
     state: RoundState
     digest: bytes = b""
+    """Empty unless the state is `DONE`."""

@@ -20,35 +20,32 @@ FOLDED: Final = 0
 """The key in `Session.stored` under which `fold_replies` leaves its record. No write has it."""
 _EXECUTED: Final = 1
 _LEFT_EMPTY: Final = 2
-"""The marks in that record. A command of a batch is empty if its node has refused it."""
+"""The bits in that record. A command of a batch is empty if its node has refused it."""
 _SLOT_BYTES: Final = 128
 """The most that a dictionary takes for each item, unless it was larger before."""
 
 
 class Session(msgspec.Struct, array_like=True):
-    """One session: what it has executed, and when it was last used.
-
-    Attributes:
-        id: index of the entry that opened it.
-        owner: identifies the node of a node session; 0 for a client's session.
-        incarnation: increases with each new session of the same node.
-        last_active_ms: cluster time of its last operation.
-        acked: the highest acknowledged sequence number; no write up to it is executed any more.
-        last_seq: for a node session, the highest number executed or acknowledged. Only the next
-            number can be executed.
-        reply_bytes: total length of the replies in `stored`.
-        stored: the command's checksum and the reply, by number, of each executed write above
-            `acked`; and see `fold_replies`.
-    """
+    """One session: what it has executed, and when it was last used."""
 
     id: int
+    """Index of the entry that opened it."""
     owner: int
+    """Identifies the node of a node session; 0 for a client's session."""
     incarnation: int
+    """Increases with each new session of the same node."""
     last_active_ms: int
+    """Cluster time of its last operation."""
     acked: int = 0
+    """The highest acknowledged sequence number; no write up to it is executed any more."""
     last_seq: int = 0
+    """For a node session, the highest number executed or acknowledged. Only the next number can be
+    executed."""
     reply_bytes: int = 0
+    """Total length of the replies in `stored`."""
     stored: dict[int, tuple[int, bytes]] = msgspec.field(default_factory=dict)
+    """The command's checksum and the reply, by number, of each executed write above `acked`; and
+    see `fold_replies`."""
 
     @property
     def is_ordered(self) -> bool:
@@ -114,21 +111,21 @@ class Session(msgspec.Struct, array_like=True):
         """
         earlier_last, earlier = self.stored.pop(FOLDED, (self.acked, b""))
         last = max([earlier_last, *self.stored])
-        marks = int.from_bytes(earlier, "little") << 2 * (last - earlier_last)
+        bits = int.from_bytes(earlier, "little") << 2 * (last - earlier_last)
         for seq, (checksum, _) in self.stored.items():
-            marks |= (_EXECUTED if checksum else _LEFT_EMPTY) << 2 * (last - seq)
+            bits |= (_EXECUTED if checksum else _LEFT_EMPTY) << 2 * (last - seq)
         count = last - self.acked
-        record = (marks & ((1 << 2 * count) - 1)).to_bytes((count + 3) // 4, "little")
+        record = (bits & ((1 << 2 * count) - 1)).to_bytes((count + 3) // 4, "little")
         self.stored, self.reply_bytes = {FOLDED: (last, record)}, len(record)
 
-    def folded_mark(self, seq: int) -> int:
+    def folded_bits(self, seq: int) -> int:
         """Returns the bits that `fold_replies` has kept of a number above `acked`; 0 if none."""
         last, record = self.stored[FOLDED]
         return 0 if seq > last else record[(last - seq) // 4] >> (last - seq) % 4 * 2 & 3
 
     def folded_outcome(self, seq: int, checksum: int, marker: bytes) -> Outcome:
         """Answers the repetition of a write whose reply was folded."""
-        is_same = self.folded_mark(seq) == (_EXECUTED if checksum else _LEFT_EMPTY)
+        is_same = self.folded_bits(seq) == (_EXECUTED if checksum else _LEFT_EMPTY)
         return marker if is_same else Refusal.MISMATCH
 
     def drop_replies(self, marker: bytes) -> None:

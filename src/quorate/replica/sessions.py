@@ -2,9 +2,8 @@
 
 A session numbers its writes. The table stores the reply to each write until the client acknowledges
 it (`acked`), and answers a repeated write with the stored reply (dissertation §6.3). The table is
-replicated
-state: it changes only when entries are applied, its decisions depend only on these entries and on
-cluster time, and its limits are part of it.
+replicated state: it changes only when entries are applied, its decisions depend only on these
+entries and on cluster time, and its limits are part of it.
 
 There are two kinds of sessions. A *client's* session has several writes in flight, in any order. A
 *node* session (its `owner` identifies the node) carries the writes of all plain connections of that
@@ -75,42 +74,6 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(SessionSection)
 
 
-class _EntryCursor:
-    """Locates the current submission in its entry: the commands after `start`, up to `end`."""
-
-    def __init__(self) -> None:
-        self.index = 0
-        self.start = 0
-        self.end = 0
-
-    def advance(self, commands: int) -> None:
-        self.start = self.end
-        self.end += commands
-
-    def place(self, offset: int) -> Place:
-        return Place(self.index, self.start + offset + 1)
-
-
-class _LevelRules:
-    """The rules that feature levels have added so far; see the methods that set them."""
-
-    def __init__(self) -> None:
-        self.dropped_reply: bytes | None = None
-        self.admits_oldest = False
-        self.bounds_memory = False
-
-    def max_reply_bytes(
-        self, session: Session, limits: SessionLimits, leveled: LeveledMachine | None
-    ) -> int:
-        """Returns the length of stored replies at which a session's further writes have to wait."""
-        if not session.is_ordered:
-            return limits.reply_bytes
-        if not self.bounds_memory:
-            return limits.ordered_reply_bytes
-        room = _reply_room(leveled) // _NODE_SHARES - REPLY_MEMORY_BYTES * len(session.stored)
-        return min(limits.ordered_reply_bytes, room)
-
-
 class SessionTable:
     """All sessions of the cluster.
 
@@ -125,17 +88,16 @@ class SessionTable:
     Args:
         limits: the initial limits; `restore` replaces them with those of the snapshot.
         keeps_expired: whether `expired_session` is used. Such sessions hold their stored replies.
-
-    Attributes:
-        interceptor: executes each write in place of the machine. Only offline tools set it.
-        entry_reply_bytes: the total length of the replies to the last entry; read-only.
     """
 
     def __init__(self, limits: SessionLimits, *, keeps_expired: bool = False) -> None:
         self.interceptor: Interceptor | None = None
+        """Executes each write in place of the machine. Only offline tools set it."""
         self.entry_reply_bytes = 0
+        """The total length of the replies to the last entry; read-only."""
         self._limits = limits
-        self._entry = _EntryCursor()
+        self._entry_index = 0
+        self._entry_commands = 0  # up to the end of the latest submission
         # In the order of last activity: the session that was idle longest comes first.
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._unused: OrderedDict[int, Session] = OrderedDict()  # some of them, in that order
@@ -144,7 +106,9 @@ class SessionTable:
         self._all_live_until_ms = -1  # no session expires up to this time
         self._reply_bytes = 0  # stored in the sessions of clients
         self._replies = 0  # the number of those replies
-        self._rules = _LevelRules()
+        self._dropped_reply: bytes | None = None
+        self._admits_oldest = False
+        self._bounds_memory = False
         self._walked: ReferenceType[FrozenSessions] | None = None  # gone if a snapshot is dropped
 
     def __len__(self) -> int:
@@ -157,7 +121,7 @@ class SessionTable:
             dropped: replaces an evicted reply. A repeated write is answered with it, and is not
                 executed again.
         """
-        self._rules.dropped_reply = dropped
+        self._dropped_reply = dropped
 
     def admit_oldest_writes(self) -> None:
         """From now on, executes the write after `acked` even if its session is full of replies.
@@ -165,15 +129,15 @@ class SessionTable:
         The stored replies belong to later writes, which the client cannot acknowledge until this
         one has been answered.
         """
-        self._rules.admits_oldest = True
+        self._admits_oldest = True
 
     def bound_memory(self) -> None:
         """Follows `Since.SESSION_MEMORY` from now on. Call `limit_replies` first."""
-        self._rules.bounds_memory = True
+        self._bounds_memory = True
 
     def begin_entry(self, index: int) -> None:
         """Records the entry of the next submissions, so that a failed command can be located."""
-        self._entry.index, self._entry.end = index, 0
+        self._entry_index, self._entry_commands = index, 0
         self.entry_reply_bytes = 0
 
     def expire(self, time_ms: int) -> None:
@@ -213,7 +177,6 @@ class SessionTable:
             self._end(session)
 
     def end_all(self) -> None:
-        """Ends all sessions."""
         for session in list(self._sessions.values()):
             self._end(session)
 
@@ -227,9 +190,7 @@ class SessionTable:
         into it.
 
         Args:
-            request: names the owner of the session.
             index: the index of the request's entry. It becomes the id of a new session.
-            time_ms: the cluster time of that entry.
         """
         already_opened = index in self._sessions
         if request.owner > 0:
@@ -270,9 +231,6 @@ class SessionTable:
         session counts as activity.
 
         Args:
-            submission: the writes.
-            time_ms: time of the submission's entry.
-            apply: the state machine's `apply`.
             before: called with the number of each write right before it is executed.
             leveled: the state machine, if it limits the work of an entry.
 
@@ -280,7 +238,7 @@ class SessionTable:
             ApplyError: `apply` has raised an exception.
         """
         commands, owner = submission.commands, submission.owner
-        self._entry.advance(len(commands))
+        self._entry_commands += len(commands)
         session = self._sessions.get(submission.session)
         if session is None or session.owner != owner:
             return SubmissionOutcomes((Refusal.SESSION_EXPIRED,) * max(1, len(commands)))
@@ -288,32 +246,90 @@ class SessionTable:
         before_bytes, before_replies = session.reply_bytes, len(session.stored)
         session.acknowledge(submission.acked)
         kept_bytes = session.reply_bytes
-        outcomes = _execute(
-            session,
-            commands,
-            submission.first_seq,
-            self._limits,
-            apply,
-            before,
-            rules=self._rules,
-            leveled=leveled,
-            entry=self._entry,
-            interceptor=self.interceptor,
-        )
+        outcomes = self._execute(session, submission, apply, before, leveled)
         self.entry_reply_bytes += session.reply_bytes - kept_bytes
         if not session.is_ordered:
             self._reply_bytes += session.reply_bytes - before_bytes
             self._replies += len(session.stored) - before_replies
             if self._unused.pop(session.id, None) is not None and session.is_unused:
                 self._unused[session.id] = session
-            if not self._rules.bounds_memory:
-                if self._rules.dropped_reply is not None:
-                    self._drop_excess_replies(self._rules.dropped_reply, leveled)
+            if not self._bounds_memory:
+                if self._dropped_reply is not None:
+                    self._drop_excess_replies(self._dropped_reply, leveled)
             elif submission.acked == CLOSING_ACKED:
                 self._end(session)
             else:
                 self._fold_excess_replies(time_ms, leveled)
         return SubmissionOutcomes(outcomes)
+
+    def _execute(
+        self,
+        session: Session,
+        submission: Submission,
+        apply: Callable[[bytes], bytes],
+        before: Callable[[int], None] | None,
+        leveled: LeveledMachine | None,
+    ) -> tuple[Outcome, ...]:
+        """Executes the commands that may be executed now, in order."""
+        acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
+        stored, limits, interceptor = session.stored, self._limits, self.interceptor
+        ordered = session.is_ordered
+        window = limits.ordered_window if ordered else limits.window
+        last_in_window = min(acked + window, _MAX_SEQ)
+        max_reply_bytes = self._max_reply_bytes(session, leveled)
+        has_folded = FOLDED in stored
+        outcomes: list[Outcome] = []
+        outcome: Outcome
+        for seq, command in enumerate(submission.commands, submission.first_seq):
+            if seq <= acked:
+                outcome = Refusal.STALE
+            elif seq > last_in_window:
+                outcome = Refusal.BEYOND_WINDOW
+            elif seq in stored:
+                checksum, reply = stored[seq]
+                outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
+            elif has_folded and session.folded_bits(seq):
+                assert self._dropped_reply is not None
+                outcome = session.folded_outcome(seq, crc32c(command), self._dropped_reply)
+            elif ordered and seq != last_seq + 1:
+                outcome = Refusal.OUT_OF_ORDER
+            elif reply_bytes >= max_reply_bytes and not (self._admits_oldest and seq == acked + 1):
+                outcome = Refusal.BEYOND_WINDOW
+            elif leveled is not None and leveled.is_entry_spent:
+                outcome = Refusal.POSTPONED
+            else:
+                if before is not None:
+                    before(seq)
+                try:
+                    outcome = (
+                        apply(command)
+                        if interceptor is None
+                        else interceptor(self._place_of(submission, seq), command, apply)
+                    )
+                except Exception as error:
+                    MEMORY_RESERVE.clear()
+                    raise ApplyError(self._place_of(submission, seq), command, error) from error
+                stored[seq] = (crc32c(command), outcome)
+                reply_bytes += len(outcome)
+                if ordered:
+                    last_seq = seq
+            outcomes.append(outcome)
+        session.last_seq, session.reply_bytes = last_seq, reply_bytes
+        return tuple(outcomes)
+
+    def _max_reply_bytes(self, session: Session, leveled: LeveledMachine | None) -> int:
+        """Returns the length of stored replies at which a session's further writes have to wait."""
+        if not session.is_ordered:
+            return self._limits.reply_bytes
+        if not self._bounds_memory:
+            return self._limits.ordered_reply_bytes
+        room = _reply_room(leveled) // _NODE_SHARES - REPLY_MEMORY_BYTES * len(session.stored)
+        return min(self._limits.ordered_reply_bytes, room)
+
+    def _place_of(self, submission: Submission, seq: int) -> Place:
+        """Locates a write of the latest submission in the log."""
+        earlier = self._entry_commands - len(submission.commands)
+        return Place(self._entry_index, earlier + seq - submission.first_seq + 1)
 
     @property
     def memory_bytes(self) -> int:
@@ -486,7 +502,7 @@ class SessionTable:
             return True
         longest_idle = next(s for s in self._sessions.values() if not s.is_ordered)
         if time_ms - longest_idle.last_active_ms <= self._limits.protected_ms:
-            if not (self._rules.bounds_memory and self._unused):
+            if not (self._bounds_memory and self._unused):
                 return False
             longest_idle = next(iter(self._unused.values()))
             if time_ms - longest_idle.last_active_ms <= UNUSED_PROTECTED_MS:
@@ -504,64 +520,3 @@ def _reply_room(leveled: LeveledMachine | None) -> int:
 def _snapshot_bytes(session: Session) -> int:
     """Returns the approximate size of a session in a snapshot."""
     return SESSION_BYTES + session.reply_bytes + REPLY_BYTES * len(session.stored)
-
-
-def _execute(
-    session: Session,
-    commands: tuple[bytes, ...],
-    first_seq: int,
-    limits: SessionLimits,
-    apply: Callable[[bytes], bytes],
-    before: Callable[[int], None] | None,
-    *,
-    rules: _LevelRules,
-    leveled: LeveledMachine | None,
-    entry: _EntryCursor,
-    interceptor: Interceptor | None,
-) -> tuple[Outcome, ...]:
-    """Executes the commands that may be executed now, in order."""
-    acked, last_seq, reply_bytes = session.acked, session.last_seq, session.reply_bytes
-    stored = session.stored
-    ordered = session.is_ordered
-    window = limits.ordered_window if ordered else limits.window
-    last_in_window = min(acked + window, _MAX_SEQ)
-    max_reply_bytes = rules.max_reply_bytes(session, limits, leveled)
-    has_folded = FOLDED in stored
-    outcomes: list[Outcome] = []
-    outcome: Outcome
-    for seq, command in enumerate(commands, first_seq):
-        if seq <= acked:
-            outcome = Refusal.STALE
-        elif seq > last_in_window:
-            outcome = Refusal.BEYOND_WINDOW
-        elif seq in stored:
-            checksum, reply = stored[seq]
-            outcome = reply if checksum == crc32c(command) else Refusal.MISMATCH
-        elif has_folded and session.folded_mark(seq):
-            assert rules.dropped_reply is not None
-            outcome = session.folded_outcome(seq, crc32c(command), rules.dropped_reply)
-        elif ordered and seq != last_seq + 1:
-            outcome = Refusal.OUT_OF_ORDER
-        elif reply_bytes >= max_reply_bytes and not (rules.admits_oldest and seq == acked + 1):
-            outcome = Refusal.BEYOND_WINDOW
-        elif leveled is not None and leveled.is_entry_spent:
-            outcome = Refusal.POSTPONED
-        else:
-            if before is not None:
-                before(seq)
-            try:
-                outcome = (
-                    apply(command)
-                    if interceptor is None
-                    else interceptor(entry.place(seq - first_seq), command, apply)
-                )
-            except Exception as error:
-                MEMORY_RESERVE.clear()
-                raise ApplyError(entry.place(seq - first_seq), command, error) from error
-            stored[seq] = (crc32c(command), outcome)
-            reply_bytes += len(outcome)
-            if ordered:
-                last_seq = seq
-        outcomes.append(outcome)
-    session.last_seq, session.reply_bytes = last_seq, reply_bytes
-    return tuple(outcomes)

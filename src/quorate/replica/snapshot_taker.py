@@ -31,16 +31,7 @@ class _Walk:
 
 
 class SnapshotTaker:
-    """Takes the snapshots of one node, one at a time.
-
-    Attributes:
-        has_failed: whether the last attempt ran out of disk space or was refused; read-only.
-        refusal: why the machine has refused the last attempt; empty if it has not. Read-only.
-        priority_until: no long job should start before this time; read-only.
-        completed: how many snapshots were taken; read-only.
-        began_at: when the newest snapshot began; read-only.
-        last_duration_us: how long the last completed snapshot took; read-only.
-    """
+    """Takes the snapshots of one node, one at a time. The attributes are read-only."""
 
     def __init__(self, settings: SnapshotSettings) -> None:
         self._settings = settings
@@ -49,6 +40,7 @@ class SnapshotTaker:
         self._applied_steps = 0
         self._delay_us = 0
         self.priority_until = 0
+        """No long job should start before this time."""
         self._walk: _Walk | None = None
         self._yields_to_digest = False
         self._is_part_pending = False
@@ -58,7 +50,9 @@ class SnapshotTaker:
         self.began_at = 0
         self.last_duration_us = 0
         self.has_failed = False
+        """Whether the last attempt ran out of disk space or was refused."""
         self.refusal = ""
+        """Why the machine has refused the last attempt; empty if it has not."""
 
     # ------------------------------------------------------------------ when
 
@@ -118,14 +112,7 @@ class SnapshotTaker:
         brings_up_a_follower: bool = False,
         snapshot_bytes: int = 0,
     ) -> bool:
-        """Whether to begin a snapshot now.
-
-        Args:
-            raft_state_bytes: how much Raft state the disk holds.
-            now: monotonic time in microseconds.
-            brings_up_a_follower: see `Raft.brings_up_a_follower`.
-            snapshot_bytes: the size of the newest snapshot.
-        """
+        """Whether to begin a snapshot now. `snapshot_bytes` is the size of the newest one."""
         if self._walk is not None or self._is_part_pending or now < self._not_before:
             return False
         if self._is_wanted:
@@ -142,12 +129,6 @@ class SnapshotTaker:
         return 4 * self._applied_bytes >= raft_state_bytes
 
     def begin(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
-        """Begins a snapshot.
-
-        Args:
-            metadata: describes the last entry applied.
-            sections: the sections of the current state.
-        """
         self._is_wanted = False
         self._applied_bytes = self._applied_steps = self._delay_us = 0
         self._walk = _Walk(metadata, sections)

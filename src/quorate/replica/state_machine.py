@@ -128,9 +128,7 @@ class LeveledMachine(Protocol):
         """Prepares for the next entry, or for the sections of a snapshot.
 
         Args:
-            index: the index of the entry.
             date_ms: the stored date of the entry (`Calendar`), in milliseconds since 1970.
-            level: the feature level at which its commands are executed.
         """
         ...
 
@@ -165,14 +163,12 @@ class NewHistory(NamedTuple):
 
     The old cluster may have continued past this state, and clients remember what they saw there. So
     numbers that must never repeat, such as fencing tokens, skip all that it may have issued.
-
-    Attributes:
-        date_ms: the Unix time on the machine that made it.
-        least_token: the operator's lower bound for its tokens; 0 if there is none.
     """
 
     date_ms: int
+    """The Unix time on the computer that made the new cluster."""
     least_token: int = 0
+    """The operator's lower bound for its tokens; 0 if there is none."""
 
     def encode(self) -> bytes:
         """Returns the data of the entry that founds a recovered cluster."""
@@ -204,26 +200,19 @@ class VersionedMachine(Protocol):
         ...
 
     def declare(self, declaration: bytes) -> None:
-        """Sets the version, right after `enter`.
-
-        Raises:
-            IncompatibleClassError: this machine does not fit the declaration.
-        """
+        """Sets the version right after `enter`, or raises `IncompatibleClassError`."""
         ...
 
 
 class OwnVersion(msgspec.Struct, frozen=True):
-    """The version of the machine that a node runs.
-
-    Attributes:
-        announced: what the node's hello says of it.
-        declaration: the data of the entry that sets this version.
-        check: raises `IncompatibleClassError` unless the machine fits a declaration.
-    """
+    """The version of the machine that a node runs."""
 
     announced: MachineVersion
+    """What the node's hello says of it."""
     declaration: bytes
+    """The data of the entry that sets this version."""
     check: Callable[[bytes], object]
+    """Raises `IncompatibleClassError` unless the machine fits a declaration."""
 
 
 def declare(machine: object, declaration: bytes) -> None:
@@ -246,15 +235,11 @@ class SnapshotRefusedError(Exception):
 
 
 class Place(NamedTuple):
-    """The location of a command in the log, written as `INDEX:POSITION`.
-
-    Attributes:
-        entry: the index of its entry.
-        position: its position among all commands of that entry, executed or not, starting at 1.
-    """
+    """The location of a command in the log, written as `INDEX:POSITION`."""
 
     entry: int
     position: int
+    """Its position among all commands of that entry, executed or not, starting at 1."""
 
     def __str__(self) -> str:
         return f"{self.entry}:{self.position}"
@@ -264,11 +249,6 @@ class ApplyError(Exception):
     """A state machine has raised an exception in `apply`.
 
     The state is unusable afterwards: the command may have been applied in part.
-
-    Attributes:
-        place: where the command is in the log.
-        command: the encoded command.
-        original: the machine's exception.
     """
 
     def __init__(self, place: Place, command: bytes, original: Exception) -> None:

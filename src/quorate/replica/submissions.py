@@ -41,18 +41,15 @@ that it is slow, and repeat their proposals. Each new leader would inherit more 
 
 
 class _Batch:
-    """The operations of one entry, and their tickets.
-
-    Attributes:
-        size: the bytes that the operations take; an estimate until they are encoded.
-        opens_session: whether one of them is an `OpenSession`. An entry may have only one.
-    """
+    """The operations of one entry, and their tickets."""
 
     def __init__(self) -> None:
         self.tickets: list[int] = []
         self.operations: list[BatchOperation] = []
         self.size = 0
+        """The bytes that the operations take; an estimate until they are encoded."""
         self.opens_session = False
+        """An entry may have only one `OpenSession`."""
 
 
 class _ProposedEntry:
@@ -65,12 +62,7 @@ class _ProposedEntry:
 
 
 class Submissions:
-    """The operations of one node that have no outcome yet.
-
-    Args:
-        raft: proposes entries, and forwards batches to the leader.
-        limits: this node's limits on batches and on bytes in flight.
-    """
+    """The operations of one node that have no outcome yet."""
 
     def __init__(self, raft: Raft, limits: ReplicaLimits) -> None:
         self._raft = raft
@@ -107,7 +99,6 @@ class Submissions:
         self._outcomes.append(Completed(ticket, result))
 
     def refuse(self, ticket: int) -> None:
-        """Reports that an operation was not proposed."""
         self._outcomes.append(NotProposed(ticket))
 
     @property
@@ -141,7 +132,6 @@ class Submissions:
 
     @property
     def has_outcomes(self) -> bool:
-        """Whether `take_outcomes` would return anything."""
         return bool(self._outcomes)
 
     def take_outcomes(self) -> list[Report]:

@@ -23,7 +23,7 @@ from quorate.replica.records import Calendar, SectionHead
 from quorate.replica.replicated_state import calendar_after, decode_level
 from quorate.restore.replay import ArchiveReader, LogPoint
 
-START = SectionHead(last_applied=0, last_applied_term=0, time_ms=0)
+_START = SectionHead(last_applied=0, last_applied_term=0, time_ms=0)
 """Stands for the state before the first entry."""
 
 
@@ -88,17 +88,11 @@ def _archiver(point: _Point) -> str:
 
 
 class DateSearch:
-    """Searches the parts of a log that hold the target time, all corrections, and the log's end.
-
-    Args:
-        date_ms: the target, in milliseconds since 1970.
-
-    Attributes:
-        index: the index of the last entry that was added.
-    """
+    """Searches the parts of a log that hold a Unix time, all corrections, and the log's end."""
 
     def __init__(self, date_ms: int) -> None:
         self.index = 0
+        """The index of the last entry that was added."""
         self._date_ms = date_ms
         self._level = 1
         self._last: _Point | None = None
@@ -276,7 +270,7 @@ class _Scan:
     def __init__(self, reader: ArchiveReader, snapshots: list[ArchivedSnapshot]) -> None:
         self._reader = reader
         self._snapshots = snapshots
-        self._heads = {-1: START}
+        self._heads = {-1: _START}
 
     def search(self, date_ms: int) -> DateSearch:
         search, snapshots = DateSearch(date_ms), self._snapshots

@@ -86,10 +86,6 @@ def write_new_cluster(
 
     Args:
         disk: the directory; it has passed `check_is_unused`.
-        replay: the state of the new cluster.
-        cluster_id: the new cluster's id.
-        member: its only node.
-        history: has this machine's wall clock.
         predecessors: the clusters that the data comes from; their clients will follow.
 
     Returns:
@@ -174,9 +170,6 @@ def copy_into_new_cluster(
         disk: the directory; it has passed `check_is_unused`.
         files: the snapshot and the segments of the log, by name.
         identity: the identity of the node that wrote them.
-        cluster_id: the new cluster's id.
-        member: its only node.
-        history: has this machine's wall clock.
     """
     for name, file in files.items():
         copy_file(file, disk, name)

@@ -30,13 +30,6 @@ from quorate.storage.snapshots import snapshot_name
 class NodeData:
     """Reads the log, which it keeps in memory, and checks the snapshot.
 
-    Attributes:
-        location: the location of the directory.
-        identity: the identity of the directory.
-        damage: a message for each damaged file that other files make up for.
-        snapshot_index: the index of the last entry in the snapshot; 0 without one.
-        last_index: the index of the last entry of the log.
-
     Raises:
         DamageError: the directory holds no complete state.
         StorageError: it cannot be read.
@@ -55,7 +48,9 @@ class NodeData:
         if restart.state.snapshot_is_lost:
             raise DamageError(f"{self.location} has lost its snapshot: take another node's data")
         self.damage = restart.warnings
+        """A message for each damaged file that other files make up for."""
         self.snapshot_index = restart.state.snapshot.index
+        """The index of the last entry in the snapshot; 0 without one."""
         self.last_index = last_index(restart.state)
         self._disk = disk
         self._snapshot = restart.state.snapshot

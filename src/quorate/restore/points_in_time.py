@@ -131,18 +131,15 @@ class Span(NamedTuple):
 
 @dataclass
 class Findings:
-    """What an archive holds. `ArchiveReader.damage` has the damaged objects.
-
-    Attributes:
-        spans: the restorable ranges in order, separated by gaps.
-        end: the state at the end of the last span.
-        last_index: the index of the latest entry in any object. If that is after the last span, the
-            archive ends with a gap.
-    """
+    """What an archive holds. `ArchiveReader.damage` has the damaged objects."""
 
     spans: list[Span] = field(default_factory=list)
+    """The restorable ranges in order, separated by gaps."""
     end: Replay | None = None
+    """The state at the end of the last span."""
     last_index: int = 0
+    """The index of the latest entry in any object. If that is after the last span, the archive ends
+    with a gap."""
 
     @property
     def gaps(self) -> list[tuple[int, int]]:
@@ -159,64 +156,65 @@ def verify_archive(reader: ArchiveReader, *, since: PointInTime | None = None) -
     Raises:
         ArchiveError: the archive cannot be read.
     """
-    snapshots = reader.archive.snapshots()
-    findings = Findings(last_index=snapshots[-1].last if snapshots else 0)
-    earlier = (
-        [] if since is None else list(takewhile(lambda each: not since.is_before(each), snapshots))
-    )
-    first = next((each for each in reversed(earlier) if _begin_with(reader, findings, each)), None)
-    if first is None:
-        _begin_with_first_entry(reader, findings)
-    else:
-        snapshots = snapshots[snapshots.index(first) + 1 :]
-    for snapshot in snapshots:
-        _play(reader, findings, until=snapshot.last)
-        _verify_snapshot(reader, findings, snapshot)
-    _play(reader, findings, until=None)
-    return findings
+    return _Verification(reader).run(since)
 
 
-def _begin_with(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> bool:
-    """Begins the first span with a snapshot; returns whether that is intact."""
-    _verify_snapshot(reader, findings, snapshot)
-    return findings.end is not None
+class _Verification:
+    def __init__(self, reader: ArchiveReader) -> None:
+        self._reader = reader
+        self._findings = Findings()
 
+    def run(self, since: PointInTime | None) -> Findings:
+        snapshots = self._reader.archive.snapshots()
+        self._findings.last_index = snapshots[-1].last if snapshots else 0
+        for snapshot in self._begin(snapshots, since):
+            self._play(until=snapshot.last)
+            self._verify_snapshot(snapshot)
+        self._play(until=None)
+        return self._findings
 
-def _begin_with_first_entry(reader: ArchiveReader, findings: Findings) -> None:
-    """Begins a span with entry 1, if the archive is as old as its cluster."""
-    replay = Replay()
-    if reader.archive.has_first_entry():
-        reader.play(replay, reader.stretch(after=0, until=1), until=1)
-    if replay.index:
-        _begin_span(findings, replay)
+    def _begin(
+        self, snapshots: list[ArchivedSnapshot], since: PointInTime | None
+    ) -> list[ArchivedSnapshot]:
+        """Begins with the last intact snapshot up to `since`, or with entry 1. Returns the rest."""
+        if since is not None:
+            for first in reversed([*takewhile(lambda each: not since.is_before(each), snapshots)]):
+                self._verify_snapshot(first)
+                if self._findings.end is not None:
+                    return snapshots[snapshots.index(first) + 1 :]
+        reader, replay = self._reader, Replay()
+        if reader.archive.has_first_entry():
+            reader.play(replay, reader.stretch(after=0, until=1), until=1)
+        if replay.index:
+            self._begin_span(replay)
+        return snapshots
 
+    def _play(self, *, until: int | None) -> None:
+        replay = self._findings.end
+        if replay is not None:
+            stretch = self._reader.stretch(after=replay.index, until=until)
+            self._reader.play(replay, stretch, until=until)
+            self._findings.last_index = max(self._findings.last_index, stretch.last)
+            self._extend_span(replay)
 
-def _play(reader: ArchiveReader, findings: Findings, *, until: int | None) -> None:
-    """Extends the last span."""
-    replay = findings.end
-    if replay is None:
-        return
-    stretch = reader.stretch(after=replay.index, until=until)
-    reader.play(replay, stretch, until=until)
-    findings.last_index = max(findings.last_index, stretch.last)
-    findings.spans[-1] = findings.spans[-1]._replace(last=replay.position)
+    def _verify_snapshot(self, snapshot: ArchivedSnapshot) -> None:
+        """Compares a snapshot with the replayed log, or begins a span with it."""
+        reader = self._reader
+        loaded, replayed = reader.load(snapshot), self._findings.end
+        if loaded is None:
+            return
+        if replayed is None or replayed.index + 1 < loaded.index:
+            self._begin_span(loaded)
+            return
+        if replayed.index == loaded.index and replayed.state.digest() != loaded.state.digest():
+            location = reader.archive.location_of(snapshot)
+            reader.note_damage(f"{location} differs from the state that the log before it gives")
+        self._extend_span(loaded)  # later points are restored from it
 
+    def _begin_span(self, replay: Replay) -> None:
+        self._findings.spans.append(Span(replay.position, replay.position))
+        self._findings.end = replay
 
-def _verify_snapshot(reader: ArchiveReader, findings: Findings, snapshot: ArchivedSnapshot) -> None:
-    """Compares a snapshot with the replayed log, or begins a span with it."""
-    loaded, replayed = reader.load(snapshot), findings.end
-    if loaded is None:
-        return
-    if replayed is None or replayed.index + 1 < loaded.index:
-        _begin_span(findings, loaded)
-        return
-    if replayed.index == loaded.index and replayed.state.digest() != loaded.state.digest():
-        location = reader.archive.location_of(snapshot)
-        reader.note_damage(f"{location} differs from the state that the log before it gives")
-    findings.end = loaded  # later points are restored from it
-    findings.spans[-1] = findings.spans[-1]._replace(last=loaded.position)
-
-
-def _begin_span(findings: Findings, replay: Replay) -> None:
-    findings.spans.append(Span(replay.position, replay.position))
-    findings.end = replay
+    def _extend_span(self, replay: Replay) -> None:
+        self._findings.spans[-1] = self._findings.spans[-1]._replace(last=replay.position)
+        self._findings.end = replay

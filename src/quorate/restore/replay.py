@@ -49,15 +49,7 @@ class LogPoint:
 
 
 class Replay:
-    """The state that every node held at one index; at first, that of a new cluster.
-
-    Attributes:
-        state: the replicated state, including the sessions.
-        machine: the key/value data of that state.
-        sessions: the sessions of that state.
-        date_ms: the Unix time of the last entry; None if that is not known.
-        remarks: warnings and notes on how well it matches the requested time; see `Found`.
-    """
+    """The state that every node held at one index; at first, that of a new cluster."""
 
     def __init__(self) -> None:
         try:
@@ -70,15 +62,15 @@ class Replay:
             self.machine, self.sessions, latest_level=LEVELS.highest
         )
         self.date_ms: int | None = None
+        """The Unix time of the last entry; None if that is not known."""
         self.remarks: tuple[str, ...] = ()
+        """Warnings and notes on how well it matches the requested time; see `Found`."""
 
     @classmethod
     def of_snapshot(cls, file: Readable, location: str, *, date_ms: int | None = None) -> Self:
         """Reads a snapshot file, which `location` names in errors.
 
         Args:
-            file: the snapshot.
-            location: its name in errors.
             date_ms: the Unix time of its last entry, for level 1.
 
         Raises:
@@ -148,17 +140,14 @@ ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | Damag
 
 
 class Stretch(NamedTuple):
-    """The log after some index.
-
-    Attributes:
-        pieces: the pieces, sorted by first entry.
-        reach: the index up to which their names show no gap.
-        last: the latest entry in them; 0 if there are none.
-    """
+    """The log after some index."""
 
     pieces: list[Piece]
+    """Sorted by first entry."""
     reach: int
+    """The index up to which their names show no gap."""
     last: int
+    """The latest entry in them; 0 if there are none."""
 
 
 def _one_by_one(
@@ -168,23 +157,15 @@ def _one_by_one(
 
 
 class ArchiveReader:
-    """Reads one archive. Its methods raise `ArchiveError` for everything but damage.
-
-    Args:
-        archive: the archive to read.
-        read_all: applies the function that reads a piece to many pieces.
-
-    Attributes:
-        archive: the archive being read.
-        damage: a message for each damaged object that was found.
-        on_progress: called with a short description of what is being read.
-    """
+    """Reads one archive. Its methods raise `ArchiveError` for everything but damage."""
 
     def __init__(self, archive: Archive, *, read_all: ReadAll = _one_by_one) -> None:
         self.archive = archive
         self.damage: list[str] = []
+        """A message for each damaged object that was found."""
         self._read_all = read_all
         self.on_progress: Callable[[str], None] = lambda _text: None
+        """Called with a short description of what is being read."""
 
     def stretch(self, *, after: int, until: int | None) -> Stretch:
         """Lists the pieces after `after`, at least up to `until`; to the end if that is None."""
@@ -215,16 +196,9 @@ class ArchiveReader:
     def play(
         self, replay: Replay, stretch: Stretch, *, until: int | None, until_ms: int | None = None
     ) -> bool:
-        """Applies entries until a limit is reached or the next one is missing.
+        """Applies entries up to an index or a Unix time, both inclusive, or up to a missing one.
 
-        Args:
-            replay: the state to apply them to.
-            stretch: the log after that state.
-            until: the index of the last entry to apply.
-            until_ms: the latest Unix time of an entry to apply.
-
-        Returns:
-            Whether one of these two limits was reached.
+        Returns whether one of the two limits was reached.
         """
         last = stretch.reach if until is None else min(stretch.reach, until)
         pieces = [piece for piece in stretch.pieces if piece.first <= last]

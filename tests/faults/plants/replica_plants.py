@@ -4,7 +4,6 @@ from quorate.node.connections.connection import Connection
 from quorate.node.node import Node
 from quorate.node.requests import session_requests as calls
 from quorate.node.requests.own_session import OwnSession
-from quorate.replica import sessions
 from quorate.replica.outcomes import Completed
 from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads
@@ -16,13 +15,13 @@ from quorate.replica.submissions import Submissions
 
 
 def _before_execution(patches, prepare):
-    execute = sessions._execute
+    execute = SessionTable._execute
 
-    def prepared(self, commands, first_seq, *rest, **options):
-        prepare(self, first_seq)
-        return execute(self, commands, first_seq, *rest, **options)
+    def prepared(self, session, submission, *rest):
+        prepare(session, submission.first_seq)
+        return execute(self, session, submission, *rest)
 
-    patches.setattr(sessions, "_execute", prepared)
+    patches.setattr(SessionTable, "_execute", prepared)
 
 
 def duplicates_not_detected(patches):

@@ -43,17 +43,14 @@ class RuleError(ValueError):
 
 
 class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
-    """A set of permissions. The default selector allows nothing.
-
-    Attributes:
-        commands: rules in lower case; the first is `+@all` or `-@all`.
-        keys: the rights by pattern; None for all keys.
-        channels: patterns; None for all channels.
-    """
+    """A set of permissions. The default selector allows nothing."""
 
     commands: tuple[str, ...] = ("-@all",)
+    """Rules in lower case; the first is `+@all` or `-@all`."""
     keys: tuple[tuple[bytes, int], ...] | None = ()
+    """The rights by pattern; None for all keys."""
     channels: tuple[bytes, ...] | None = ()
+    """Patterns; None for all channels."""
 
     # ------------------------------------------------------------------ what it allows
 
@@ -113,11 +110,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     # ------------------------------------------------------------------ rules
 
     def with_rule(self, rule: bytes, check_name: CheckName | None) -> "Selector":
-        """Returns a selector that has one more rule.
-
-        Raises:
-            RuleError: the rule is wrong.
-        """
+        """Returns a selector that has one more rule, or raises `RuleError`."""
         match rule.lower():
             case b"allkeys" | b"~*":
                 return replace(self, keys=None)

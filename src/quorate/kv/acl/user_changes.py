@@ -41,15 +41,12 @@ class DeleteUsers(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class SetAdmin(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=9):
-    """A node gives `default` a password. No client can send this.
-
-    Attributes:
-        password: its hash. It is set only if clients have needed no login so far.
-        resets: whether it is set in any case, together with all permissions.
-    """
+    """A node gives `default` a password. No client can send this."""
 
     password: bytes
+    """Its hash. It is set only if clients have needed no login so far."""
     resets: bool
+    """Whether it is set in any case, together with all permissions."""
 
 
 UserChange = SetUser | DeleteUsers | SetAdmin
@@ -116,8 +113,6 @@ def apply_change(
     """Returns the users after a change, and its reply.
 
     Args:
-        users: the users before the change.
-        change: what to apply.
         check_name: given by the node that receives the change. It is left out when the entry is
             applied, because nodes of different releases know different commands.
 

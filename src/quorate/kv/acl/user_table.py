@@ -6,16 +6,7 @@ from quorate.protocol.levels import Since
 
 
 class UserTable:
-    """Holds the present `Users`, and copies of their properties that compiled code reads faster.
-
-    Args:
-        events: gets `UsersChanged`.
-
-    Attributes:
-        users: as of the last entry; read-only.
-        trusts_anonymous: whether clients without a login may run all commands on all keys;
-            read-only.
-    """
+    """Holds the present `Users`, and read-only copies that compiled code reads faster."""
 
     def __init__(self, events: EventStream) -> None:
         self._events = events
@@ -26,6 +17,7 @@ class UserTable:
         self._unrestricted = users.unrestricted
         self._limited_in_channels = users.limited_in_channels
         self.trusts_anonymous = ANONYMOUS in self._unrestricted
+        """Whether clients without a login may run all commands on all keys."""
         self._events.add(UsersChanged(users))
 
     def find(self, user: str) -> User:

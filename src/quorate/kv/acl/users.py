@@ -43,13 +43,7 @@ class NoLoginError(RefusedError):
 
 
 class DeniedError(RefusedError):
-    """A user lacks a permission.
-
-    Attributes:
-        command: the name of the command.
-        key: the key or channel that is not allowed; None if the command is not.
-        reason: what is not allowed: `command`, `key` or `channel`.
-    """
+    """A user lacks a permission."""
 
     def __init__(
         self, user: bytes, command: str, key: bytes | None = None, rights: int = ANY
@@ -64,27 +58,23 @@ class DeniedError(RefusedError):
         super().__init__(text, code="NOPERM")
         self.command = command
         self.key = key
+        """The key or channel that is not allowed; None if the command is not."""
 
 
 class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A user. With the defaults, it can neither log in nor run a command.
-
-    Attributes:
-        id: a number, as requests carry it.
-        name: the name with which it logs in.
-        is_enabled: whether it can log in.
-        passwords: their hashes; None if any password will do.
-        selectors: a call is allowed if one of them allows its command and all its keys. Rules
-            without brackets change the first.
-        sanitizes: a flag of Redis that is only shown.
-    """
+    """A user. With the defaults, it can neither log in nor run a command."""
 
     id: str
+    """A number, as requests carry it."""
     name: bytes
     is_enabled: bool = False
     passwords: tuple[bytes, ...] | None = ()
+    """Their hashes; None if any password will do."""
     selectors: tuple[Selector, ...] = (Selector(),)
+    """A call is allowed if one of them allows its command and all its keys. Rules without brackets
+    change the first."""
     sanitizes: bool = True
+    """A flag of Redis that is only shown."""
 
     def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
         """Raises `DeniedError` unless this call is allowed. An entry passes its level."""
@@ -132,19 +122,16 @@ _DEFAULT = User(DEFAULT_ID, DEFAULT_NAME, is_enabled=True, passwords=None, selec
 
 
 class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, dict=True):
-    """All users. At first there is only `default`, which needs no password and may do everything.
-
-    Attributes:
-        default: the user that cannot be deleted.
-        others: in the order of their names.
-        last_id: the id of the newest user.
-        index: the index of the entry that last changed the users; 0 if none has.
-    """
+    """All users. At first there is only `default`, with all permissions and no password."""
 
     default: User = _DEFAULT
+    """The user that cannot be deleted."""
     others: tuple[User, ...] = ()
+    """In the order of their names."""
     last_id: int = 0
+    """The id of the newest user."""
     index: int = 0
+    """The index of the entry that last changed the users; 0 if none has."""
 
     @property
     def is_open(self) -> bool:
@@ -186,11 +173,7 @@ class Users(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
         }
 
     def find(self, user_id: str) -> User:
-        """Returns the user of a request.
-
-        Raises:
-            NoLoginError: it was deleted, or the client needs a login.
-        """
+        """Returns a user, or raises `NoLoginError` if it was deleted or a login is needed."""
         user = self.by_id.get(user_id)
         if user is None:
             raise NoLoginError

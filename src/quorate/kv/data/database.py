@@ -69,40 +69,7 @@ _Item = tuple[bytes, "String | Packed | Parts", int]
 
 
 class Database:
-    """Values by key.
-
-    Args:
-        clock: shared by all databases.
-        ledger: shared by all databases.
-        journal: shared by all databases.
-        events: shared by all databases.
-        notifier: shared by all databases.
-
-    Attributes:
-        changes: when its keys changed last.
-        size: the computed memory of all keys in bytes (`packing`), including expired ones.
-    """
-
-    __slots__ = (
-        "_are_many_expired",
-        "_clock",
-        "_deadlines",
-        "_events",
-        "_field_deadlines",
-        "_journal",
-        "_ledger",
-        "_mean_ttl_ms",
-        "_noted",
-        "_noted_index",
-        "_noted_slot",
-        "_notifier",
-        "_recorded",
-        "_values",
-        "_walk",
-        "_walks",
-        "changes",
-        "size",
-    )
+    """Values by key. All databases share the objects that it is made with."""
 
     def __init__(
         self,
@@ -120,6 +87,7 @@ class Database:
         self._noted: LastChanges | None = None  # these three are the last write of `_note_index`
         self._noted_slot = self._noted_index = 0
         self.size = 0
+        """The computed memory of all keys in bytes (`packing`), including expired ones."""
         self._clock = clock
         self._ledger = ledger
         self._walk: ReferenceType[DatabaseWalk] | None = None
@@ -428,7 +396,6 @@ class Database:
         return self._values.hash_of(key) >> CHANGE_SHIFT
 
     def note_change_of_all(self) -> None:
-        """Notes that the database has another content than before."""
         self.changes = LastChanges(self._clock.index)
 
     def has_changed(self, key: bytes, *, since: int) -> bool:
@@ -540,11 +507,7 @@ class Database:
         return keys
 
     def random_key(self, below: Callable[[int], int]) -> bytes | None:
-        """Returns a random key; None if there is none.
-
-        Args:
-            below: returns a random number that is less than its argument.
-        """
+        """Returns a random key; None if there is none. See `HashedDict.choose`."""
         if not len(self):
             return None
         for _ in range(_DRAWS):
@@ -608,7 +571,7 @@ class Database:
         return due
 
     def free(self, count: int) -> bool:
-        """Frees the memory of about `count` keys of a dropped database; returns if there is more.
+        """Frees about `count` keys of a dropped database; returns whether more remain.
 
         Only walks that have begun may continue. `size` falls, but the ledger's size does not.
         """

@@ -24,25 +24,21 @@ class Clock:
 
     All deadlines are kept in this time, which never goes back. Once an operator has corrected the
     cluster's Unix time, the Unix time that clients see differs from it by `shift_ms`.
-
-    Attributes:
-        index: the index of the entry being applied; 0 at level 1.
-        now_ms: the time of the entry being applied.
-        next_ms: no key expires before it; `NEVER` if none does.
-        origin_ms: this time minus cluster time. It grows when an outage is made up for.
-        shift_ms: the Unix time that clients see, minus this time.
-        shifted_index: the index of the entry that has set `shift_ms`; 0 if none has.
     """
-
-    __slots__ = ("index", "next_ms", "now_ms", "origin_ms", "shift_ms", "shifted_index")
 
     def __init__(self) -> None:
         self.index = 0
+        """The index of the entry being applied; 0 at level 1."""
         self.now_ms = 0
+        """The time of the entry being applied."""
         self.next_ms = NEVER
+        """No key expires before it; `NEVER` if none does."""
         self.origin_ms = 0
+        """This time minus cluster time. It grows when an outage is made up for."""
         self.shift_ms = 0
+        """The Unix time that clients see, minus this time."""
         self.shifted_index = 0
+        """The index of the entry that has set `shift_ms`; 0 if none has."""
 
     def time_of(self, date_ms: int) -> int:
         """Converts a client's Unix time. The result is at least 1, because 0 means no deadline."""
@@ -115,7 +111,6 @@ def shifted(time_ms: int, shift_ms: int) -> int:
 
 
 def key_of(position: bytes) -> bytes:
-    """Returns the key of a position."""
     return position[_TIME_BYTES:]
 
 

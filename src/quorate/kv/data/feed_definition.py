@@ -19,14 +19,11 @@ MAX_FEED_VALUE_BYTES: Final = 16 * 1024
 
 
 class Feed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A feed. Its epoch and its counter are the last id of its stream.
-
-    Attributes:
-        stream: the key of its stream, in database 0.
-        prefix: it reports the keys that begin with this, in all databases.
-        max_length: how many entries its stream keeps.
-    """
+    """A feed. Its epoch and its counter are the last id of its stream."""
 
     stream: bytes
+    """The key of its stream, in database 0."""
     prefix: bytes
+    """It reports the keys that begin with this, in all databases."""
     max_length: int
+    """How many entries its stream keeps."""

@@ -39,16 +39,6 @@ class FeedStreams:
 
     Args:
         databases: the keyspace's own list, in which the position of a database is its number.
-        clock: has the index of the present entry.
-        tokens: issues the epochs.
-        events: reports the changes of the streams to the node.
-        ledger: has the computed memory of all keys.
-
-    Attributes:
-        table: the feeds; only `Keyspace.set_feeds` changes it.
-        max_size: no stream grows while all keys take more bytes than this; 0 for no limit.
-        assured_bytes: each stream may grow to an equal part of this, in spite of `max_size`.
-        grown_bytes: what appends have added to the streams since the present write began.
     """
 
     def __init__(
@@ -60,7 +50,13 @@ class FeedStreams:
         ledger: Ledger,
     ) -> None:
         self.table = NO_FEEDS
-        self.max_size = self.assured_bytes = self.grown_bytes = 0
+        """Only `Keyspace.set_feeds` changes it."""
+        self.max_size = 0
+        """No stream grows while all keys take more bytes than this; 0 for no limit."""
+        self.assured_bytes = 0
+        """Each stream may grow to an equal part of this, in spite of `max_size`."""
+        self.grown_bytes = 0
+        """What appends have added to the streams since the present write began."""
         self._databases = databases
         self._clock = clock
         self._tokens = tokens
@@ -158,16 +154,12 @@ class FeedStreams:
 
 
 class FeedTable:
-    """A set of feeds. It never changes, so snapshots and undo need no copy.
-
-    Attributes:
-        by_stream: the feeds, in the order of the names of their streams.
-        most_per_key: the greatest number of feeds that cover one key.
-    """
+    """A set of feeds. It never changes, so snapshots and undo need no copy."""
 
     def __init__(self, feeds: Iterable[Feed]) -> None:
         self.by_stream = {feed.stream: feed for feed in sorted(feeds, key=_stream_of)}
         self.most_per_key = 0
+        """The greatest number of feeds that cover one key."""
         self._prefixes: list[bytes] = []
         self._chains: list[list[Feed]] = [[]]  # the first is for keys before all prefixes
         for feed in sorted(self.by_stream.values(), key=_prefix_of):

@@ -57,9 +57,6 @@ class HashedDict(Generic[ValueT]):
 
     Args:
         first: up to `BUCKET_KEYS` keys to begin with; it is taken over.
-
-    Attributes:
-        key_bytes: the length of all keys; read-only.
     """
 
     __slots__ = (
@@ -89,9 +86,9 @@ class HashedDict(Generic[ValueT]):
         self._last_hash = 0
         self._last_value: ValueT | None = None
         self.key_bytes = length_of_few(first) if first else 0
+        """The length of all keys; read-only."""
 
     def copy(self) -> Self:
-        """Returns an independent copy."""
         copy = type(self)()
         copy._directory = []  # noqa: SLF001 - of this class
         while (slot := len(copy._directory)) < len(self._directory):  # noqa: SLF001
@@ -137,7 +134,6 @@ class HashedDict(Generic[ValueT]):
         return self.get(key) is not None
 
     def get(self, key: bytes) -> ValueT | None:
-        """Returns the value of a key, or None."""
         self._look_up(key)
         return self._last_value
 
@@ -359,7 +355,6 @@ class HashedDict(Generic[ValueT]):
         """Replaces the buckets with copies (`quorate.moving`), and yields each; read-only.
 
         Args:
-            mover: copies the keys.
             moved: returns a value, or an equal one. So a walk needs no old bucket.
         """
         position = 0
@@ -477,7 +472,6 @@ class _Ranks:
         return self._orders.pop(leaf, None)
 
     def add(self, leaf: int, key_hash: int, key: bytes) -> None:
-        """Counts a new key."""
         self._count(leaf, 1)
         if (order := self._orders.get(leaf)) is not None:
             hashes, keys = order
@@ -486,7 +480,6 @@ class _Ranks:
             keys.insert(position, key)
 
     def remove(self, leaf: int, key_hash: int, key: bytes) -> None:
-        """Stops counting a key."""
         self._count(leaf, -1)
         if (order := self._orders.get(leaf)) is not None:
             hashes, keys = order

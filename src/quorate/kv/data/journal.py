@@ -32,14 +32,11 @@ class Journaled(Protocol):
 
 
 class _OldBytes:
-    """The overwritten parts of a string; all of it, once that takes less memory.
-
-    Attributes:
-        size: the computed memory of the parts.
-    """
+    """The overwritten parts of a string; all of it, once that takes less memory."""
 
     def __init__(self, string: Growing) -> None:
         self.size = 0
+        """The computed memory of the parts."""
         self._string = string
         self._length = len(string)
         self._parts: list[tuple[int, bytearray]] = []
@@ -71,23 +68,19 @@ class _OldBytes:
 
 
 class Journal:
-    """The originals that have changed in place or left their keys. `KeyRecords` has the keys.
-
-    Attributes:
-        is_open: whether changes are recorded.
-        kept_bytes: the computed memory of the records, and of what only they keep alive. It has
-            a limit, so it follows from commands and content alone.
-        message_bytes: the computed memory of the messages that are held back until the end.
-        databases: the databases that have recorded keys.
-        removed: large originals that are to be freed unless they come back.
-    """
+    """The originals that have changed in place or left their keys. `KeyRecords` has the keys."""
 
     def __init__(self) -> None:
         self.is_open = False
         self.kept_bytes = 0
+        """The computed memory of the records, and of what only they keep alive. It has a limit, so
+        it follows from commands and content alone."""
         self.message_bytes = 0
+        """The computed memory of the messages that are held back until the end."""
         self.databases: list[Journaled] = []
+        """The databases that have recorded keys."""
         self.removed: list[Collection] = []
+        """Large originals that are to be freed unless they come back."""
         self._changed: list[Collection] = []
         self._left: dict[int, Collection] = {}  # by id, as are the strings
         self._strings: dict[int, _OldBytes] = {}
@@ -164,21 +157,14 @@ class Journal:
 class KeyRecords:
     """What the keys of one database held before their first change in a recording.
 
-    Methods that add a record take the database's present `LastChanges`.
-
-    Args:
-        journal: shared by all databases.
-        values: the database's values.
-        changes: the database's `LastChanges` at its first change.
-
-    Attributes:
-        stored: what each changed key held.
-        originals: the changed keys that still hold an original that is neither short nor packed.
+    It is made with the database's `LastChanges` at the first change. Methods take the present ones.
     """
 
     def __init__(self, journal: Journal, values: HashedDict[Stored], changes: LastChanges) -> None:
         self.stored: dict[bytes, Stored | None] = {}
+        """What each changed key held."""
         self.originals: set[bytes] = set()
+        """The changed keys that still hold an original that is neither short nor packed."""
         self._journal = journal
         self._values = values
         self._changes = changes

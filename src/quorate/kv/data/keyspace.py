@@ -57,58 +57,37 @@ no such element. A follower holds at least five copies of a reply."""
 
 
 class Keyspace:
-    """The databases.
-
-    Args:
-        max_value_bytes: the longest value. It decides whether a command succeeds, so it is part of
-            the replicated state.
-
-    Attributes:
-        clock: the time by which keys expire.
-        databases: by number.
-        scripts: the scripts and the libraries of functions.
-        tokens: issues fencing tokens.
-        subscribers: how many each node has.
-        events: what the node has yet to take; no part of the replicated state.
-        publisher: publishes messages.
-        notifier: publishes key-space events, and passes them to the feeds.
-        feeds: the change feeds.
-        has_feeds: whether there are any; read-only.
-        settings: the settings of the cluster; only `configure` changes them.
-        max_memory: a copy of that setting, which compiled code reads faster; read-only.
-        max_work_ms: a copy of that setting; read-only.
-        ceiling_ms: a copy of that property of the settings; read-only.
-        max_reply_bytes: from level 7 on, the limit on a reply that an entry makes, inside a script
-            too; read-only.
-        evicts: a copy of that property of the settings; read-only.
-        use_counters: what decides which keys are evicted.
-        tolerated_bytes: not 0 during a write for which keys can be evicted. The data may then have
-            this size, and is not full.
-        has_reserve: whether the rules of `Since.RESERVE` hold; read-only.
-        reserve: what a full cluster has lent.
-        admitted_size: not 0 during a write that an `Admission` judges. It replaces `greatest_size`.
-        refused_bytes: the size that the data would have had when `require_room` last raised.
-        must_undo: whether an inner recording has asked for the undo of the outermost one.
-        counts: what has happened to keys on this node; no part of the replicated state.
-    """
+    """The databases and what they share. Its `events` and `counts` are not replicated."""
 
     def __init__(self, max_value_bytes: int = DEFAULT_MAX_VALUE_BYTES) -> None:
         self.max_value_bytes = max_value_bytes
+        """It decides whether a command succeeds, so it is part of the replicated state."""
         self.settings = DEFAULT_SETTINGS
+        """Only `configure` changes them, and the copies below that compiled code reads faster."""
         self.max_memory = DEFAULT_SETTINGS.max_memory
         self.max_work_ms = DEFAULT_SETTINGS.max_work_ms
         self.ceiling_ms = DEFAULT_SETTINGS.ceiling_ms
         self.max_reply_bytes = _max_reply_bytes(DEFAULT_SETTINGS)
-        self.counts = KeyCounts()
+        """From level 7 on, the limit on a reply that an entry makes, inside a script too."""
         self.evicts = self._counts_reads = False
+        self.counts = KeyCounts()
         self.use_counters = UseCounters(DEFAULT_SETTINGS.eviction_policy, DATABASES)
-        self.tolerated_bytes = self.refused_bytes = self.admitted_size = 0
-        self.has_reserve = self._drops_events = False
+        self.tolerated_bytes = 0
+        """Not 0 during a write for which keys can be evicted. The data may then have this size, and
+        is not full."""
+        self.refused_bytes = 0
+        """The size that the data would have had when `require_room` last raised."""
+        self.admitted_size = 0
+        """Not 0 during a write that an `Admission` judges. It replaces `greatest_size`."""
+        self.has_reserve = False
+        """Whether the rules of `Since.RESERVE` hold; read-only."""
+        self._drops_events = False
         self.reserve = Reserve()
         self.clock = Clock()
         self.scripts = ScriptStore()
         self.tokens = Tokens()
         self.must_undo = False
+        """Whether an inner recording has asked for the undo of the outermost one."""
         self._ledger = Ledger()
         self.subscribers = SubscriberCounts(self._ledger)
         self._dropped: deque[Database] = deque()
@@ -171,6 +150,8 @@ class Keyspace:
     def resume_key_events(self) -> None:
         feeds = self.feeds if self.has_feeds else None
         self.notifier.configure(self.settings.key_events, self.max_work_ms * STEPS_PER_MS, feeds)
+
+    # ------------------------------------------------------------------ limits on memory
 
     @property
     def size(self) -> int:
@@ -261,6 +242,8 @@ class Keyspace:
         limit = self.max_value_bytes
         return RefusedError(f"string exceeds maximum allowed size ({limit} bytes)")
 
+    # ------------------------------------------------------------------ whole databases
+
     def swap(self, one: int, other: int) -> None:
         """Swaps two databases. The streams of the feeds stay in database 0."""
         self._record_databases()
@@ -315,6 +298,8 @@ class Keyspace:
         self._dropped.append(database)
         self._ledger.waiting_bytes += _DATABASE_BYTES + database.size
 
+    # ------------------------------------------------------------------ undo
+
     def begin_recording(self) -> None:
         """Records all changes for `undo`. No `enter` or snapshot may come before it ends.
 
@@ -367,6 +352,8 @@ class Keyspace:
         self.end_recording()
         self.set_feeds(NO_FEEDS)
         self.clear()
+
+    # ------------------------------------------------------------------ expiry and freeing
 
     @property
     def next_deadline_ms(self) -> int | None:
@@ -425,29 +412,22 @@ class KeyCounts:
     """What has happened to keys on one node, for `INFO` and the metrics; not replicated.
 
     The counters belong to the node, so they go on when a snapshot replaces the machine.
-
-    Attributes:
-        hits: the keys that clients' reads have found.
-        misses: the keys that clients' reads have not found.
-        expired: the expired keys that were freed.
-        evicted: the keys that were evicted.
-        purges: the calls of `MEMORY PURGE` that the process has yet to act on.
     """
 
     def __init__(self) -> None:
         self.hits = 0
         self.misses = 0
         self.expired = 0
+        """The expired keys that were freed."""
         self.evicted = 0
         self.purges = 0
+        """The calls of `MEMORY PURGE` that the process has yet to act on."""
 
     def reset(self) -> None:
-        """Sets the statistics to 0."""
         self.hits = self.misses = self.expired = self.evicted = 0
 
 
 def databases_at(level: int) -> int:
-    """Returns how many databases there are at a level."""
     return 1 if level < Since.DATABASES else DATABASES
 
 

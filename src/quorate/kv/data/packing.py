@@ -33,28 +33,19 @@ class Packed:
     """A small collection as one string, which takes a fraction of the memory. It never changes.
 
     Each command on it gets a collection of its own, and the database packs that again.
-
-    Args:
-        kind: the class of the collection.
-        data: its only part, encoded.
-        content_bytes: see `Collection`.
     """
 
     def __init__(self, kind: type[Collection], data: bytes, content_bytes: int) -> None:
         self.kind = kind
         self.data = data
+        """The only part of the collection, encoded."""
         self.content_bytes = content_bytes
 
 
 @final
 @mypyc_attr(acyclic=True)
 class Expiring:
-    """A value with a time to live. It never changes.
-
-    Args:
-        value: the key's value until the deadline.
-        deadline_ms: the key is gone from the first entry on that is at or after this time.
-    """
+    """A value that is gone from the first entry at or after its deadline. It never changes."""
 
     def __init__(self, value: "Kept", deadline_ms: int) -> None:
         self.value = value
@@ -145,18 +136,15 @@ def size_of(key: bytes, stored: Stored) -> int:
 
 
 class Ledger:
-    """The computed memory of all databases, and the removed values that wait to be freed.
-
-    Attributes:
-        size: the computed memory of all keys, in bytes.
-        waiting_bytes: the memory of removed values and databases; no part of the replicated state.
-        removed: large values that are freed in steps, each with its size.
-    """
+    """The computed memory of all databases, and the removed values that wait to be freed."""
 
     def __init__(self) -> None:
         self.size = 0
+        """The computed memory of all keys, in bytes."""
         self.waiting_bytes = 0
+        """The memory of removed values and databases; no part of the replicated state."""
         self.removed: deque[tuple[Collection | Leftovers, int]] = deque()
+        """Large values that are freed in steps, each with its size."""
 
     def free_later(self, value: Collection | Leftovers, size: int) -> None:
         self.removed.append((value, size))

@@ -90,7 +90,7 @@ class Reserve:
         self._pop_deadline_ms = 0
 
     def note_pop(self, length: int, *, max_memory: int, now_ms: int) -> None:
-        """Lets records grow for elements of this length, which only a client has by now."""
+        """Grants room to record popped elements of this length, which now only a client has."""
         credit = self.pop_credit(now_ms) + record_bytes(length)
         self._pop_credit = min(credit, reserve_bytes(max_memory))
         self._pop_deadline_ms = now_ms + POP_CREDIT_MS
@@ -166,14 +166,11 @@ class Reserve:
 
 
 class TakenJobs:
-    """The fingerprints of the latest taken jobs, in 512 KiB; a part of the replicated state.
-
-    Attributes:
-        buckets: the fingerprints by their first byte, oldest first.
-    """
+    """The fingerprints of the latest taken jobs, in 512 KiB; a part of the replicated state."""
 
     def __init__(self) -> None:
         self.buckets: dict[int, bytes] = {}
+        """The fingerprints by their first byte, oldest first."""
         self._steps = 0
 
     def fingerprint(self, value: bytes, *, needs_id: bool = False) -> bytes:

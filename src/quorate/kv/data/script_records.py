@@ -34,17 +34,13 @@ SHORTEST_WORK_MS: Final = 100
 
 
 class SavedScript(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
-    """A script.
-
-    Attributes:
-        source: its whole text.
-        flags: the flags in its first line; None if that line does not begin with `#!`.
-        is_loaded: whether `SCRIPT LOAD` has sent it.
-    """
+    """A script."""
 
     source: bytes
     flags: tuple[str, ...] | None
+    """The flags in its first line; None if that line does not begin with `#!`."""
     is_loaded: bool
+    """Whether `SCRIPT LOAD` has sent it."""
 
 
 class Function(msgspec.Struct, frozen=True, array_like=True):
@@ -91,12 +87,7 @@ class Overrun(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
 
 
 class ScriptFigures(msgspec.Struct, frozen=True):
-    """How many scripts, libraries and functions there are, and their memory.
-
-    Attributes:
-        script_bytes: the length of the scripts' texts.
-        library_bytes: the length of the libraries' texts.
-    """
+    """How many scripts, libraries and functions there are, and the length of their texts."""
 
     scripts: int = 0
     libraries: int = 0

@@ -102,16 +102,13 @@ class _Cache:
 
 
 class ScriptStore:
-    """All scripts and libraries.
-
-    Attributes:
-        libraries: by name; read-only.
-        functions: by name in lower case, each with its library; read-only.
-    """
+    """All scripts and libraries."""
 
     def __init__(self) -> None:
         self.libraries: dict[bytes, Library] = {}
+        """By name; read-only."""
         self.functions: dict[bytes, tuple[Library, Function]] = {}
+        """By name in lower case, each with its library; read-only."""
         self.overruns = Overruns()
         self._sandboxes = [Sandbox(LEVEL_6), Sandbox(LEVEL_7), Sandbox(LEVEL_8)]
         self._caches: tuple[_Cache, _Cache]

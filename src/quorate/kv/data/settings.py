@@ -44,29 +44,26 @@ class ClusterSettings(
     """The settings that are part of the replicated state.
 
     Snapshots hold those that differ from their defaults, by the names of these attributes.
-
-    Attributes:
-        max_memory: the limit on the computed memory of all keys, in bytes; 0 for no limit.
-        is_max_memory_chosen: whether `CONFIG SET` has set it at level 7 or later, even to 0.
-        is_max_memory_proposed: whether it is a default that a leader has proposed.
-        is_max_memory_fitted: whether the last such default came from the memory of the voters.
-        eviction_policy: which keys make room at `max_memory`.
-        max_work_ms: the ceiling on the work of one command at level 7; see `work`. At later levels
-            too, it bounds work that can stop early, such as a scan.
-        chosen_ceiling_ms: the ceiling that `CONFIG SET` has set at level 8 or later; else 0.
-        compare_period_s: how often nodes compare their contents, from level 7 on; 0 for never.
-        key_events: the key-space events that are published, as bits of `EventClass`.
     """
 
     max_memory: int = 0
+    """The limit on the computed memory of all keys, in bytes; 0 for no limit."""
     is_max_memory_chosen: bool = False
+    """Whether `CONFIG SET` has set it at level 7 or later, even to 0."""
     is_max_memory_proposed: bool = False
+    """Whether it is a default that a leader has proposed."""
     is_max_memory_fitted: bool = False
+    """Whether the last such default came from the memory of the voters."""
     eviction_policy: EvictionPolicy = EvictionPolicy.NO_EVICTION
     max_work_ms: int = SHORT_WORK_MS
+    """The ceiling on the work of one command at level 7; see `work`. At later levels too, it bounds
+    work that can stop early, such as a scan."""
     chosen_ceiling_ms: int = 0
+    """The ceiling that `CONFIG SET` has set at level 8 or later; else 0."""
     compare_period_s: int = 3600
+    """How often nodes compare their contents, from level 7 on; 0 for never."""
     key_events: int = 0
+    """The key-space events that are published, as bits of `EventClass`."""
 
     # These only tune Redis. They are kept for programs that set them and read them back.
     maxmemory_samples: int = 5

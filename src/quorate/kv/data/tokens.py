@@ -12,14 +12,11 @@ MAX_LEAST_TOKEN: Final = 10**18
 
 
 class Tokens:
-    """Issues the tokens of a cluster.
-
-    Attributes:
-        last: no token so far was greater; 0 at first. It is part of the replicated state.
-    """
+    """Issues the tokens of a cluster."""
 
     def __init__(self) -> None:
         self.last = 0
+        """No token so far was greater; 0 at first. It is part of the replicated state."""
 
     def take(self, date_ms: int) -> int:
         """Returns the next token, at the Unix time that clients see."""

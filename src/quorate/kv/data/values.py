@@ -24,17 +24,14 @@ CHANGE_SHIFT: Final = 20
 
 @final
 class Growing(bytearray):
-    """A string that was appended to. It grows in place: else each `APPEND` would copy the whole.
-
-    Attributes:
-        walks: the number of snapshots when this object was made; an older one may be in use.
-    """
+    """A string that was appended to. It grows in place: else each `APPEND` would copy the whole."""
 
     __slots__ = ("walks",)
 
     def __init__(self, walks: int) -> None:
         super().__init__()
         self.walks = walks
+        """The number of snapshots when this object was made; an older one may be in use."""
 
     @classmethod
     def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
@@ -134,15 +131,12 @@ def frozen(value: bytes | bytearray) -> bytes:
 
 
 class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """When the keys of a database changed last: the indices of entries.
-
-    Attributes:
-        of_all: the entry that replaced all keys, or 0.
-        of_some: the last entry that changed a key, by *slot*: the first bits of the key's hash.
-    """
+    """When the keys of a database changed last: the indices of entries."""
 
     of_all: int = 0
+    """The entry that replaced all keys, or 0."""
     of_some: dict[int, int] = msgspec.field(default_factory=dict)
+    """The last entry that changed a key, by *slot*: the first bits of the key's hash."""
 
     def copy(self) -> "LastChanges":
         """Returns the changes as of now, without changes at level 1, which has no indices."""

@@ -42,17 +42,13 @@ _Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 class LoggedCommand(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5
 ):
-    """A write.
-
-    Attributes:
-        database: its number.
-        user: the id of the sender (`users`); it counts from level 4 on.
-        arguments: name of the command in capitals, and arguments.
-    """
+    """A write."""
 
     database: _Unsigned
     user: str
+    """The id of the sender (`users`); it counts from level 4 on."""
     arguments: list[bytes]
+    """Name of the command in capitals, and arguments."""
 
 
 class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
@@ -64,36 +60,27 @@ class LongCommand(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class Watched(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """A key that must not have changed.
-
-    Attributes:
-        database: its number.
-        key: the key.
-        index: the last entry that was applied when `WATCH` ran.
-        existed: whether the key existed then.
-    """
+    """A key that must not have changed."""
 
     database: _Unsigned
     key: bytes
     index: _Unsigned
+    """The last entry that was applied when `WATCH` ran."""
     existed: bool
+    """Whether the key existed then."""
 
 
 @final
 class LoggedTransaction(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6
 ):
-    """Several commands at one instant.
-
-    Attributes:
-        user: see `LoggedCommand`.
-        watched: if one of these keys has changed, nothing is executed.
-        calls: the database and the arguments of each command.
-    """
+    """Several commands at one instant."""
 
     user: str
     watched: list[Watched]
+    """If one of these keys has changed, nothing is executed."""
     calls: list[tuple[_Unsigned, list[bytes]]]
+    """The database and the arguments of each command."""
 
 
 class LongTransaction(
@@ -135,15 +122,11 @@ class SetMaxMemory(
 class ChangeSettings(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11
 ):
-    """`CONFIG SET`, from level 7 on. It changes all of its settings or none.
-
-    Attributes:
-        user: see `LoggedCommand`.
-        texts: the new values, by their names in `CLUSTER_SETTINGS`.
-    """
+    """`CONFIG SET`, from level 7 on. It changes all of its settings or none."""
 
     user: str
     texts: dict[str, str]
+    """The new values, by their names in `CLUSTER_SETTINGS`."""
 
 
 class ProposeMaxMemory(
@@ -151,16 +134,13 @@ class ProposeMaxMemory(
 ):
     """The leader's default for `maxmemory`, from level 7 on. It needs no permission.
 
-    It takes effect unless `CONFIG SET` has chosen a limit. The reply is 1 if it takes effect, else
-    0.
-
-    Attributes:
-        size: in bytes.
-        is_fitted: whether it follows from the memory of the voters, and not from an option.
+    It takes effect unless `CONFIG SET` has chosen a limit. The reply is then 1, else 0.
     """
 
     size: _Unsigned
+    """In bytes."""
     is_fitted: bool = True
+    """Whether it follows from the memory of the voters, and not from an option."""
 
 
 SettingsChange = SetMaxMemory | ChangeSettings | ProposeMaxMemory
@@ -190,39 +170,27 @@ Upkeep = MarkReads | Shrink
 
 @final
 class Attempt(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=30):
-    """A blocking command, executed without waiting and reported to every node as `Attempted`.
-
-    Attributes:
-        turn: names the node that made the attempt. It has no effect on the data.
-        database: its number.
-        user: the id of the sender.
-        arguments: name of the command in capitals, and arguments.
-        deadline_ms: it is refused in an entry with a later stored date; 0 for no limit.
-    """
+    """A blocking command, executed without waiting and reported to every node as `Attempted`."""
 
     turn: int
+    """Names the node that made the attempt. It has no effect on the data."""
     database: _Unsigned
     user: str
     arguments: list[bytes]
     deadline_ms: int = 0
+    """It is refused in an entry with a later stored date; 0 for no limit."""
 
 
 class PutBack(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=31):
-    """Returns popped elements to their key. It needs no permission, and ignores `maxmemory`.
-
-    Attributes:
-        database: its number.
-        key: the list or sorted set.
-        side: where they were taken.
-        elements: in the order in which they are pushed.
-        scores: for a sorted set, the score of each element.
-    """
+    """Returns popped elements to their key. It needs no permission, and ignores `maxmemory`."""
 
     database: _Unsigned
     key: bytes
     side: Side
     elements: Annotated[list[bytes], msgspec.Meta(min_length=1, max_length=MAX_PUT_BACK_ELEMENTS)]
+    """In the order in which they are pushed."""
     scores: list[float]
+    """For a sorted set, the score of each element."""
 
 
 BlockingWrite = Attempt | PutBack
@@ -234,16 +202,13 @@ BlockingWrite = Attempt | PutBack
 class Failure(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
 ):
-    """The reply of a command that changed nothing.
-
-    Attributes:
-        kind: 1 if a value was too long, 2 if the bytes were no command, 3 for anything else; 4 for
-            `DROPPED_REPLY`.
-        text: for the client; begins with a code such as `ERR`.
-    """
+    """The reply of a command that changed nothing."""
 
     kind: int
+    """1 if a value was too long, 2 if the bytes were no command, 3 for anything else; 4 for
+    `DROPPED_REPLY`."""
     text: str
+    """For the client; begins with a code such as `ERR`."""
 
 
 @final
@@ -305,11 +270,7 @@ def is_failure(reply: bytes) -> bool:
 
 
 def decode_reply(data: bytes) -> Reply:
-    """Decodes a reply of any level. It may pause.
-
-    Raises:
-        MalformedError: the bytes are not a reply.
-    """
+    """Decodes a reply of any level, or raises `MalformedError`. It may pause."""
     try:
         reply = _reply_decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

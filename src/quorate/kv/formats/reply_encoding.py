@@ -37,7 +37,6 @@ def encode_reply(reply: Reply, *, cuts_arrays: bool = False) -> bytes:
     """Encodes a reply to be stored in a session. It may pause.
 
     Args:
-        reply: the reply to a command.
         cuts_arrays: whether long arrays are encoded in parts (`Since.REPLY_PARTS`).
     """
     if _is_integer(reply):

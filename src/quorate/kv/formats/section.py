@@ -50,37 +50,31 @@ _encode = msgspec.msgpack.Encoder().encode
 class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A part of a snapshot. Each snapshot has at least one.
 
-    Attributes:
-        max_value_bytes: the longest value of the keyspace.
-        time_ms: the time by which keys expire.
-        database: the number of the database that holds the items.
-        items: in the order of their hashes.
-        changes: when the keys changed; only in the last section of each database.
-        users: in a section of their own, if they have ever changed.
-        max_memory: in a section of its own, if there is a limit.
-        script: a script, a library or an overrun, each in a section of its own.
-        settings: the other settings, in a section of their own, if they differ from the defaults.
-        subscribers: a part of the table of subscribers, in a section of its own.
-        use_counters: a part of the counters, each in a section of its own behind the settings.
-        last_token: in a section of its own, if it is not 0.
-        feeds: in a section of their own, before their streams, if there are any.
-        reserve: in a section of its own, from level 8 on.
+    The fields from `users` on have sections of their own, which are left out if they are empty.
     """
 
     max_value_bytes: int
     time_ms: int
+    """The time by which keys expire."""
     database: int
     items: list[_Item]
+    """In the order of their hashes."""
     changes: LastChanges | None = None
+    """When the keys changed; only in the last section of each database."""
     users: Users | None = None
+    """If they have ever changed."""
     max_memory: int = 0
     script: SavedScript | Library | Overrun | None = None
     settings: ClusterSettings | None = None
+    """All but `max_memory`, if they differ from the defaults."""
     subscribers: SavedRows | None = None
     use_counters: CountersPart | None = None
+    """They follow the settings."""
     last_token: Annotated[int, msgspec.Meta(ge=0)] = 0
     feeds: list[Feed] | None = None
+    """They precede their streams."""
     reserve: SavedReserve | None = None
+    """From level 8 on."""
 
 
 _decoder = msgspec.msgpack.Decoder(Section)
@@ -106,7 +100,6 @@ def encode_section(section: Section) -> bytes:
 
 
 def decode_section(section: bytes) -> Section:
-    """Decodes a section that `snapshot.snapshot` has returned."""
     return _decoder.decode(section)
 
 

@@ -37,19 +37,15 @@ def _check_kinds(counts: Counts) -> None:
 class CountSubscribers(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=40
 ):
-    """Sets some of a node's rows. A row that would grow beyond the table's limit stays as it is.
-
-    Attributes:
-        node: the id of the sender.
-        token: differs from that of all other writes of the node, also of earlier processes.
-        replaces: whether the node's other rows are dropped first.
-        counts: the new numbers; 0 removes a row.
-    """
+    """Sets some of a node's rows. A row that would grow beyond the table's limit stays as it is."""
 
     node: int
     token: bytes
+    """Differs from that of all other writes of the node, also of earlier processes."""
     replaces: bool
+    """Whether the node's other rows are dropped first."""
     counts: Counts
+    """The new numbers; 0 removes a row."""
 
     def __post_init__(self) -> None:
         _check_kinds(self.counts)

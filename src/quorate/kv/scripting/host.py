@@ -86,15 +86,11 @@ _SELECT: Final = _CALLABLE[b"SELECT"]
 
 
 class ScriptHost:
-    """The `Host` of the sandbox.
+    """The `Host` of the sandbox. Its `steps` include the earlier work of command or transaction.
 
     Args:
-        context: the context of the command that runs the script.
         flags: the script's flags; None if it has no shebang.
-        is_read_only: whether the name of that command ends with `_RO`.
-
-    Attributes:
-        steps: the work of the command or its transaction so far, including the script's.
+        is_read_only: whether the name of the command ends with `_RO`.
 
     Raises:
         RefusedError: the flags do not allow this run.

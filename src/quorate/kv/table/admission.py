@@ -41,7 +41,7 @@ _BLOCKING_POPS: Final = frozenset(["blmpop", "blpop", "brpop", "bzmpop", "bzpopm
 POPS: Final = _MOVES.union(
     _BLOCKING_POPS, ["lmpop", "lpop", "rpop", "spop", "xreadgroup", "zmpop", "zpopmax", "zpopmin"]
 )
-"""The commands that hand elements to a client, unless they find none."""
+"""The commands that return elements to a client, unless they find none."""
 REMOVALS_BY_VALUE: Final = frozenset(["lrem", "zrem"])
 FROM_LISTS: Final = frozenset(["blmpop", "blpop", "brpop", "lmpop", "lpop", "lrem", "rpop"])
 """A list may have equal elements, so only an id tells a taken one from a producer's next one."""
@@ -68,12 +68,7 @@ def has_found(reply: Reply) -> bool:
 
 
 class Admission:
-    """Judges one write that begins in a full cluster, or that is too long for the margin.
-
-    Attributes:
-        was_full: whether the cluster was full before the write; read-only.
-        took_job: whether the write has added to the `TakenJobs`.
-    """
+    """Judges one write that begins in a full cluster, or that is too long for the margin."""
 
     def __init__(self, keyspace: Keyspace, *, is_transaction: bool) -> None:
         self._is_transaction = is_transaction
@@ -81,6 +76,7 @@ class Admission:
         self._old_size = keyspace.size
         self.was_full = keyspace.is_full
         self.took_job = False
+        """Whether the write has added to the `TakenJobs`."""
         self._returned: dict[bytes, int] = {}  # the room for each job, by its fingerprint
         self._names: set[str] = set()
         self._first_key = b""

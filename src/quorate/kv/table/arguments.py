@@ -16,22 +16,16 @@ KEYS = frozenset({"destination", "destkey", "key", "key1", "key2", "newkey", "so
 
 
 class Argument(msgspec.Struct, frozen=True, kw_only=True):
-    """One argument, or a group of them.
-
-    Attributes:
-        name: its name in the syntax.
-        token: a word in capitals that comes first; empty if there is none.
-        is_optional: whether it may be missing.
-        is_multiple: whether it may be repeated.
-        is_choice: whether only one of `parts` may be given.
-        parts: the arguments of a group.
-    """
+    """One argument, or a group of them."""
 
     name: str
     token: str = ""
+    """A word in capitals that comes first; empty if there is none."""
     is_optional: bool = False
     is_multiple: bool = False
+    """Whether it may be repeated."""
     is_choice: bool = False
+    """Whether only one of `parts` may be given."""
     parts: tuple["Argument", ...] = ()
 
     @property

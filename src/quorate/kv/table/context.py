@@ -9,7 +9,7 @@ from quorate.kv.data.keyspace import Keyspace
 from quorate.kv.data.reserve import reserve_bytes
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.values import wrong_type
-from quorate.kv.errors import RefusedError
+from quorate.kv.errors import reply_too_long
 from quorate.kv.table.admission import Admission
 from quorate.kv.table.syntax import Options
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
@@ -24,14 +24,7 @@ NO_OPTIONS: Final[Options] = {}
 
 
 class Random:
-    """Random numbers that are the same on every node (SplitMix64).
-
-    Args:
-        index: the index of the entry being applied.
-        position: the position of the command in the entry.
-    """
-
-    __slots__ = ("_state",)
+    """Random numbers from a command's position in the log, so equal on all nodes (SplitMix64)."""
 
     def __init__(self, index: int, position: int) -> None:
         self._state = index * 0x9FB21C651E98DF25 + position & _MASK
@@ -45,63 +38,34 @@ class Random:
 
 
 class Context:
-    """What a command gets beside its arguments; made once, and used for every command.
-
-    Args:
-        keyspace: all databases.
-        steps_per_pause: this much counted work lies between two pause points.
-
-    Attributes:
-        keyspace: all databases.
-        database: the database that the connection has selected.
-        options: the parsed options of the call.
-        time_ms: the present time of `Clock`, which converts it to and from Unix times.
-        index: the index of the entry being applied.
-        position: the position of the command in the entry; negative for reads.
-        max_reply_bytes: a reply must not be larger.
-        level: the feature level in force.
-        steps: how much work the command, or its transaction, has done.
-        counts_uses: whether commands raise the counters of their keys, which only entries may do.
-        is_scripted: whether a script has called the command.
-        admission: judges the present write, if the cluster is full.
-        check_permission: checks a further call by the sender, as `User.check` does; None if the
-            sender may do everything.
-    """
-
-    __slots__ = (
-        "_steps_per_pause",
-        "_steps_to_pause",
-        "admission",
-        "check_permission",
-        "counts_uses",
-        "database",
-        "index",
-        "is_scripted",
-        "keyspace",
-        "level",
-        "max_reply_bytes",
-        "options",
-        "position",
-        "steps",
-        "time_ms",
-    )
+    """What a command gets beside its arguments; made once, and used for every command."""
 
     def __init__(self, keyspace: Keyspace, steps_per_pause: int = STEPS_PER_PAUSE) -> None:
         self.keyspace = keyspace
         self.database = keyspace.databases[0]
+        """The database that the connection has selected."""
         self.options = NO_OPTIONS
         self.time_ms = 0
+        """The present time of `Clock`, which converts it to and from Unix times."""
         self.index = 0
+        """The index of the entry being applied."""
         self.position = 0
+        """The position of the command in the entry; negative for reads."""
         self.max_reply_bytes = 0
         self.level = 1
         self.steps = 0
+        """How much work the command, or its transaction, has done."""
         self._steps_per_pause = steps_per_pause
         self._steps_to_pause = steps_per_pause
         self.counts_uses = False
+        """Whether commands raise the counters of their keys, which only entries may do."""
         self.is_scripted = False
+        """Whether a script has called the command."""
         self.admission: Admission | None = None
+        """Judges the present write, if the cluster is full."""
         self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
+        """Checks a further call by the sender, as `User.check` does; None if the sender may do
+        everything."""
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
         """Returns the collection in a key; a new, empty one if the key does not exist.
@@ -170,11 +134,7 @@ class Context:
             self.keyspace.free_excess(size)
 
     def check_memory(self, *, may_add_data: bool) -> None:
-        """To be called after each write of a script or transaction, which the error undoes.
-
-        Args:
-            may_add_data: whether the command has the flag `denyoom`.
-        """
+        """To be called after each write of a script or transaction, which the error undoes."""
         keyspace = self.keyspace
         if keyspace.has_reserve:
             if may_add_data:
@@ -188,8 +148,7 @@ class Context:
     def check_reply(self, length: int) -> None:
         """Refuses a command if its reply would have this many bytes and that is too many."""
         if length > self.max_reply_bytes:
-            limit = self.max_reply_bytes
-            raise RefusedError(f"reply exceeds maximum allowed size ({limit} bytes)")
+            raise reply_too_long(self.max_reply_bytes)
 
     def notify(
         self, event_class: int, event: bytes, key: bytes, database: Database | None = None

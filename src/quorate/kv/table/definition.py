@@ -74,21 +74,6 @@ class Definition:
         flags: may also name further categories, as in `write @dangerous`.
         keys: the rights needed for the first, second and further keys, as in `rw w`, or a function
             that finds them; see `access.RIGHTS`.
-
-    Attributes:
-        name: the command's name, in lower case.
-        syntax: checks the arguments.
-        flags: Redis's flags, such as `readonly`.
-        group: the name of its group in Redis.
-        summary: one sentence for people.
-        level: the feature level that adds it.
-        categories: its ACL categories.
-        subcommands: None if it has none.
-        traits: how a node treats it; see `node.traits`. A command on the data has none.
-        is_write: whether it is a command on the data that goes through the log.
-        is_scripting: whether it runs or keeps scripts.
-        channel_right: what a user needs for its channels; 0 if it has none.
-        may_take_long: whether it is slow, or its time and its reply grow with a collection.
     """
 
     def __init__(
@@ -103,20 +88,28 @@ class Definition:
         subcommands: Subcommands[Any] | None,
     ) -> None:
         self.name = syntax.name
+        """The command's name, in lower case."""
         self.syntax = syntax
         self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
+        """Redis's flags, such as `readonly`."""
         self.group = group
+        """The name of its group in Redis."""
         self.summary = summary
         self.level = level
+        """The feature level that adds it."""
         self.categories = categories_of(f"{flags} {group}")
         self.subcommands = subcommands
         self.traits: tuple[Enum, ...] = ()
+        """How a node treats it; see `node.traits`. A command on the data has none."""
         self.is_write = False
+        """Whether it is a command on the data that goes through the log."""
         self.is_scripting = group == "scripting"
         self.may_take_long = False
+        """Whether it is slow, or its time and its reply grow with a collection."""
         self.channel_right = (
             CHANNEL_RIGHTS.get(syntax.text.split()[1], 0) if group == "pubsub" else 0
         )
+        """What a user needs for its channels; 0 if it has none."""
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
@@ -188,19 +181,6 @@ class Command(Definition):
         cost_keys: finds the cost keys of a scripting command, which costs what its script costs.
         earlier_syntax: a level that adds options, and the syntax before that level.
         inspects: whether it only looks at its keys, which eviction does not count as a use.
-
-    Attributes:
-        run: executes it.
-        may_add_data: whether `maxmemory` can refuse it.
-        is_slow: whether it may take some milliseconds.
-        counts_own_work: whether it counts its work and checks the size of its reply at every
-            level that has it. This follows from `level`: only the earliest commands do not.
-        returns: the stored data in its reply.
-        is_push: whether a call adds an element to its first key, for which others may wait.
-        waits_for: finds what a call of a blocking command waits for; None for other commands.
-        has_payload: whether a node decodes a reply of `DUMP` in it for the log (`dumps.plain`).
-        cost_key: names it in `WorkMeasured` if it may take long and is no script; else 0.
-        is_cheap: whether a call without the option `GET` is quick and has a short reply.
     """
 
     def __init__(  # noqa: PLR0913 - one for each trait
@@ -231,17 +211,26 @@ class Command(Definition):
         self.run = run
         self.is_write = is_write
         self.may_add_data = "denyoom" in self.flags
+        """Whether `maxmemory` can refuse it."""
         self.is_slow = is_slow
+        """Whether it may take some milliseconds."""
         self.counts_own_work = level >= Since.OWN_WORK
+        """Whether it counts its work and checks the size of its reply at every level that has it.
+        This follows from `level`: only the earliest commands do not."""
         self.may_take_long = is_slow or (self.counts_own_work and "fast" not in self.flags)
         self.returns = returns
         self.is_push = is_push
+        """Whether a call adds an element to its first key, for which others may wait."""
         self.waits_for = waits_for
+        """Finds what a call of a blocking command waits for; None for other commands."""
         self.has_payload = has_payload
+        """Whether a node decodes a reply of `DUMP` in it for the log (`dumps.plain`)."""
         is_estimated = self.may_take_long and cost_keys is None
         self.cost_key = -2 - crc32(self.name.encode()) if is_estimated else 0
+        """Names it in `WorkMeasured` if it may take long and is no script; else 0."""
         has_short_reply = returns in {Returns.OTHER, Returns.OLD_VALUE_WITH_GET}
         self.is_cheap = has_short_reply and not self.may_take_long
+        """Whether a call without the option `GET` is quick and has a short reply."""
         self._find_cost_keys = cost_keys
         self._syntax_since = 0 if earlier_syntax is None else earlier_syntax[0]
         self._earlier_syntax = syntax if earlier_syntax is None else Syntax(earlier_syntax[1])
@@ -342,20 +331,15 @@ class Command(Definition):
 
 
 class Family:
-    """The commands of one module.
-
-    Args:
-        group: the name of their group in Redis.
-        title: the heading of their section in the manual.
-
-    Attributes:
-        commands: the definitions, by name in capitals.
-    """
+    """The commands of one module."""
 
     def __init__(self, group: str, title: str = "") -> None:
         self.group = group
+        """The name of their group in Redis."""
         self.title = title
+        """The heading of their section in the manual."""
         self.commands: dict[bytes, Command] = {}
+        """The definitions, by name in capitals."""
 
     def command(  # noqa: PLR0913 - one for each trait
         self,

@@ -30,20 +30,7 @@ class Side(enum.IntEnum):
 
 
 class Demand:
-    """What one call waits for. It never changes.
-
-    Attributes:
-        sources: for each key, a probe that answers how many elements the call could get there.
-            Calls with an equal probe compete for the same elements.
-        timeout_ms: how long it waits; 0 for no limit.
-        count: the most elements that it takes from one key; 0 for a read, which takes none.
-        side: where its elements are put back if its client has gone; None if they need not be.
-        ends_on_error: whether a source that fails ends the wait. Otherwise it counts as empty.
-        conditions: probes for the arrival. If one answers 1, the call is executed even if all
-            sources are empty.
-        open_arguments: the position of each argument that stands for a value at the arrival, and
-            the probe that answers this value.
-    """
+    """What one call waits for. It never changes."""
 
     __slots__ = (
         "conditions",
@@ -67,12 +54,22 @@ class Demand:
         open_arguments: tuple[tuple[int, Probe], ...] = (),
     ) -> None:
         self.sources = sources
+        """For each key, a probe that answers how many elements the call could get there. Calls with
+        an equal probe compete for the same elements."""
         self.timeout_ms = timeout_ms
+        """How long it waits; 0 for no limit."""
         self.count = count
+        """The most elements that it takes from one key; 0 for a read, which takes none."""
         self.side = side
+        """Where its elements are put back if its client has gone; None if they need not be."""
         self.ends_on_error = ends_on_error
+        """Whether a source that fails ends the wait. Otherwise it counts as empty."""
         self.conditions = conditions
+        """Probes for the arrival. If one answers 1, the call is executed even if all sources are
+        empty."""
         self.open_arguments = open_arguments
+        """The position of each argument that stands for a value at the arrival, and the probe that
+        answers this value."""
 
 
 FindDemand = Callable[[list[bytes]], Demand | None]

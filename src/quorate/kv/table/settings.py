@@ -40,21 +40,18 @@ _match_size: Final = re.compile(rb"([0-9]{1,19})([kmg]?b?)").fullmatch
 
 
 class ClusterSetting(NamedTuple):
-    """The definition of a setting.
-
-    Attributes:
-        attribute: the attribute of `ClusterSettings` that holds its value.
-        level: the feature level from which it can be changed.
-        parse: returns the value for a text, or raises `RefusedError` with the reason alone.
-        show: returns the text for a value, which `parse` accepts.
-        is_shown_earlier: whether `CONFIG GET` shows its default at earlier levels.
-    """
+    """The definition of a setting."""
 
     attribute: str
+    """The attribute of `ClusterSettings` that holds its value."""
     level: int
+    """The feature level from which it can be changed."""
     parse: Callable[[bytes], Any]
+    """Returns the value for a text, or raises `RefusedError` with the reason alone."""
     show: Callable[[Any], str] = str
+    """Returns the text for a value, which `parse` accepts."""
     is_shown_earlier: bool = False
+    """Whether `CONFIG GET` shows its default at earlier levels."""
 
 
 def parse_between(least: int, most: int, text: bytes) -> int:

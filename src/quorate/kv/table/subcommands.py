@@ -35,33 +35,28 @@ class _HasLevel(Protocol):
 
 
 class Subcommand(NamedTuple):
-    """One form of a subcommand. Its forms differ in their number of arguments.
-
-    Attributes:
-        name: its name in ACL rules, such as `client|id`.
-        syntax: the line that `HELP` shows; empty for the call without a subcommand.
-        summary: one sentence for people.
-        categories: its ACL categories.
-        traits: the traits that it adds to those of its command.
-        is_listed: whether `HELP` shows it.
-        wrong_length: the error for a wrong number of arguments; empty if any number will do.
-        was_unknown: whether levels before `Since.CORRECTED_REPLIES` answer `UNKNOWN` instead.
-        least_length: the minimum number of arguments, including the subcommand's name.
-        level: the feature level that adds it, if that is later than its command's.
-        old_summary: what `HELP` shows before `Since.PURGE_HELP`, if that differs.
-    """
+    """One form of a subcommand. Its forms differ in their number of arguments."""
 
     name: str
+    """Its name in ACL rules, such as `client|id`."""
     syntax: str
+    """The line that `HELP` shows; empty for the call without a subcommand."""
     summary: str
     categories: tuple[str, ...]
     traits: tuple[Enum, ...]
+    """The traits that it adds to those of its command."""
     is_listed: bool
+    """Whether `HELP` shows it."""
     wrong_length: str
+    """The error for a wrong number of arguments; empty if any number will do."""
     was_unknown: bool
+    """Whether levels before `Since.CORRECTED_REPLIES` answer `UNKNOWN` instead."""
     least_length: int
+    """The minimum number of arguments, including the subcommand's name."""
     level: int
+    """The feature level that adds it, if that is later than its command's."""
     old_summary: str
+    """What `HELP` shows before `Since.PURGE_HELP`, if that differs."""
 
     def takes(self, length: int) -> bool:
         """Whether a call may have this length. The function itself limits optional arguments."""
@@ -78,15 +73,12 @@ class Subcommands(Generic[ResultT]):
         flags: the default flags of its subcommands; see `access.categories_of`. With None, rules
             cannot name single subcommands.
         error: replaces both `UNKNOWN` and `WRONG_NUMBER`.
-
-    Attributes:
-        has_rules: whether rules can name single subcommands.
-        forms: all forms of all subcommands, in the order of their definition.
     """
 
     def __init__(self, command: str, flags: str | None, *, error: str = "") -> None:
         self.has_rules = flags is not None
         self.forms: list[Subcommand] = []
+        """All forms of all subcommands, in the order of their definition."""
         self._command = command
         self._flags = flags or ""
         self._error = error

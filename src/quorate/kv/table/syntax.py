@@ -38,11 +38,7 @@ def as_keyword(argument: bytes) -> bytes:
 
 
 def parse_integer(argument: bytes) -> int:
-    """Returns a signed integer of 64 bits.
-
-    Raises:
-        RefusedError: the argument is not such an integer.
-    """
+    """Returns a signed integer of 64 bits, or raises `RefusedError`."""
     number = plain_number(argument)
     if number >= 0:  # by far the most frequent
         return number
@@ -75,18 +71,8 @@ class Syntax:
     """The parsed syntax of one command.
 
     Args:
-        text: the line, as in the documentation of Redis.
         unknown_option: the error for an unknown option; `{}` stands for what was sent.
         is_raw: whether the command reads its arguments itself, and only their number is checked.
-
-    Attributes:
-        text: the line that it was made from.
-        name: the command's name, in lower case.
-        arguments: what follows the name.
-        arity: the length of a call, including its name. A negative number is a minimum.
-        plain_length: any call of this length is valid; 0 if there is no such length.
-        keys: positions of the first and the last key, and the step between keys, as in `COMMAND`.
-            The last one counts from the end if it is negative. All are 0 if there is no key.
     """
 
     def __init__(
@@ -103,7 +89,10 @@ class Syntax:
         self._fixed = 1 + sum(argument.length for argument in fixed)
         may_vary = any(argument.is_optional or argument.is_multiple for argument in self.arguments)
         self.arity = -self._fixed if may_vary else self._fixed
+        """The length of a call, including its name. A negative number is a minimum."""
         self.keys = self._find_keys()
+        """Positions of the first and the last key, and the step between keys, as in `COMMAND`. The
+        last one counts from the end if it is negative. All are 0 if there is no key."""
         self._step = next((each.length for each in self.arguments if each.is_multiple), 0)
         self._longest = 1 + sum(argument.length for argument in self.arguments)
         self._integers = [
@@ -113,6 +102,7 @@ class Syntax:
         ]
         self._options = dict(self._find_options())
         self.plain_length = 0 if self._integers and not is_raw else self._fixed
+        """Any call of this length is valid; 0 if there is no such length."""
 
     def _find_keys(self) -> tuple[int, int, int]:
         position = 1

@@ -96,22 +96,18 @@ class Notifier:
     """Receives the key-space events of all databases.
 
     Args:
-        publisher: publishes them.
-        events: gets `MessagesDropped`.
         databases: the keyspace's own list, in which the position of a database is its number.
-
-    Attributes:
-        is_active: whether any event is published or recorded; read-only.
-        reports_sets: whether a plain `SET` publishes events, apart from `expired`; read-only.
-        max_held_bytes: events are dropped once a recording holds this much of messages; 0: never.
     """
 
     def __init__(
         self, publisher: Publisher, events: EventStream, databases: Sequence[object]
     ) -> None:
         self.is_active = False
+        """Whether any event is published or recorded; read-only."""
         self.reports_sets = False
+        """Whether a plain `SET` publishes events, apart from `expired`; read-only."""
         self.max_held_bytes = 0
+        """Events are dropped once a recording holds this much of messages; 0: never."""
         self._classes = 0  # the setting, or 0 if it lets no event be published
         self._recorder: Recorder | None = None
         self._publisher = publisher

@@ -21,27 +21,19 @@ class StateChange(Event, frozen=True):
 
 
 class KeyChanged(StateChange, frozen=True):
-    """A key in the node's `KeyInterest` may have changed or expired, in any database.
-
-    Attributes:
-        key: its name.
-        writer: the tracker that has made the change, if it needs no invalidation for it; else 0.
-    """
+    """A key in the node's `KeyInterest` may have changed or expired, in any database."""
 
     key: bytes
     writer: int = 0
+    """The tracker that has made the change, if it needs no invalidation for it; else 0."""
 
 
 class KeysTracked(Event, frozen=True):
-    """A command of a client with `CLIENT TRACKING` has read keys. Later changes are reported.
-
-    Attributes:
-        keys: their names.
-        reader: the id of the client's tracker.
-    """
+    """A command of a client with `CLIENT TRACKING` has read keys. Later changes are reported."""
 
     keys: list[bytes]
     reader: int
+    """The id of the client's tracker."""
 
 
 class AllKeysChanged(StateChange, frozen=True):
@@ -49,17 +41,12 @@ class AllKeysChanged(StateChange, frozen=True):
 
 
 class Published(StateChange, frozen=True):
-    """A message that has a subscriber on some node.
-
-    Attributes:
-        channel: the name of its channel.
-        message: its payload.
-        topics: the channel and the patterns by which it is received; see `subscribers`.
-    """
+    """A message that has a subscriber on some node."""
 
     channel: bytes
     message: bytes
     topics: list[bytes]
+    """The channel and the patterns by which it is received; see `subscribers`."""
 
     @property
     def size(self) -> int:
@@ -72,23 +59,19 @@ class MessagesDropped(Event, frozen=True):
 
 
 class SubscribersCounted(StateChange, frozen=True):
-    """An entry or a snapshot has set or dropped rows of a node in the table of subscribers.
-
-    Attributes:
-        node: the id of that node.
-        since: `NodeRows.since` afterwards; 0 if it has no rows.
-        has_dropped: whether it had rows, and all of them were dropped.
-        token: that of the node's `CountSubscribers`; empty for any other cause.
-        refused: the topics whose rows did not grow, because the table is full.
-        exceeded_bytes: the table's limit if its reserve is in use; otherwise 0.
-    """
+    """An entry or a snapshot has set or dropped rows of a node in the table of subscribers."""
 
     node: int
     since: int
+    """`NodeRows.since` afterwards; 0 if it has no rows."""
     has_dropped: bool = False
+    """Whether it had rows, and all of them were dropped."""
     token: bytes = b""
+    """That of the node's `CountSubscribers`; empty for any other cause."""
     refused: frozenset[bytes] = frozenset()
+    """The topics whose rows did not grow, because the table is full."""
     exceeded_bytes: int = 0
+    """The table's limit if its reserve is in use; otherwise 0."""
 
 
 class SettingsChanged(StateChange, frozen=True):
@@ -104,19 +87,14 @@ class KeysRead(Event, frozen=True):
 
 
 class Attempted(Event, frozen=True):
-    """An `Attempt` was applied.
-
-    Attributes:
-        turn: that of the attempt.
-        database: its number.
-        call: its name and arguments, for `writes.sources_of`; empty if it came too late.
-        was_empty: whether it found nothing.
-    """
+    """An `Attempt` was applied."""
 
     turn: int
     database: int
     call: list[bytes]
+    """Its name and arguments, for `writes.sources_of`; empty if it came too late."""
     was_empty: bool
+    """Whether it found nothing."""
 
 
 class ScriptLogged(Event, frozen=True):
@@ -126,12 +104,8 @@ class ScriptLogged(Event, frozen=True):
 
 
 class WorkMeasured(Event, frozen=True):
-    """A script or a command that may take long has run in an entry.
-
-    Attributes:
-        cost_key: the same for calls that are expected to take about as long.
-        steps: its work.
-    """
+    """A script or a command that may take long has run in an entry."""
 
     cost_key: int
+    """The same for calls that are expected to take about as long."""
     steps: int

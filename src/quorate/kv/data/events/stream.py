@@ -23,13 +23,11 @@ class KeyInterest:
 
     It belongs to the node, and so outlives a machine that a snapshot replaces. Several parts of the
     node may ask for one key: each `add` is paired with a `remove`.
-
-    Attributes:
-        is_active: whether any key is wanted; read-only.
     """
 
     def __init__(self) -> None:
         self.is_active = False
+        """Whether any key is wanted; read-only."""
         self._counts: dict[bytes | None, int] = {}
         self._provisional: list[bytes] = []
 
@@ -59,22 +57,18 @@ class KeyInterest:
 
 
 class EventStream:
-    """The events that the node has not taken yet.
-
-    Attributes:
-        has_listener: without one, no event is kept.
-        interest: the keys that `key_changed` reports.
-        held: the changes of the open recording, which `Keyspace` drops or releases.
-        reader: the tracker for which the present write reads; 0 for none.
-        writer: `KeyChanged.writer` for the present write.
-    """
+    """The events that the node has not taken yet."""
 
     def __init__(self, journal: Journal) -> None:
         self.has_listener = False
+        """Without one, no event is kept."""
         self.interest = KeyInterest()
         self.held: list[Event] = []
+        """The changes of the open recording, which `Keyspace` drops or releases."""
         self.reader = 0
+        """The tracker for which the present write reads; 0 for none."""
         self.writer = 0
+        """`KeyChanged.writer` for the present write."""
         self._journal = journal
         self._ready: list[Event] = []
         self._held_keys: set[bytes] = set()

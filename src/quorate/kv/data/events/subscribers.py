@@ -49,37 +49,28 @@ def _literal_prefix(pattern: bytes) -> bytes:
 
 
 class NodeRows:
-    """The rows of one node.
-
-    Attributes:
-        since: the index of the entry that added the first of them. It tells them from earlier and
-            later rows of the node.
-        counts: by topic, in an order that is equal on all nodes.
-    """
+    """The rows of one node."""
 
     def __init__(self, since: int, counts: dict[bytes, int]) -> None:
         self.since = since
+        """The index of the entry that added the first of them. It tells them from earlier and later
+        rows of the node."""
         self.counts = counts
+        """By topic, in an order that is equal on all nodes."""
 
 
 class SubscriberCounts:
-    """The table of all nodes. The attributes are read-only.
-
-    Args:
-        ledger: counts the table's memory together with the keys.
-
-    Attributes:
-        nodes: the rows by node id, of the nodes that have any.
-        totals: the subscribers of all nodes by topic, in an order that differs between nodes.
-        topic_counts: how many topics there are, by kind.
-        size: the computed memory of the rows, in bytes.
-    """
+    """The table of all nodes. The attributes are read-only."""
 
     def __init__(self, ledger: Ledger) -> None:
         self.nodes: dict[int, NodeRows] = {}
+        """The rows by node id, of the nodes that have any."""
         self.totals: dict[bytes, int] = {}
+        """The subscribers of all nodes by topic, in an order that differs between nodes."""
         self.topic_counts = {CHANNEL: 0, PATTERN: 0, SHARD_CHANNEL: 0}
+        """How many topics there are, by kind."""
         self.size = 0
+        """The computed memory of the rows in bytes, which the ledger counts with the keys."""
         self._ledger = ledger
         # By the length of their literal prefix, then by that prefix.
         self._patterns: dict[int, dict[bytes, set[bytes]]] = {}
@@ -180,8 +171,6 @@ class Publisher:
         In a script or transaction, `Context.check_memory` limits the messages that are held back.
 
         Args:
-            channel: the name of the channel.
-            message: any bytes.
             spend: gets the steps before they are taken. If it raises, nothing is published.
             kind: `CHANNEL`, or `SHARD_CHANNEL`, which no pattern matches.
         """

@@ -34,28 +34,25 @@ def total_length(elements: Sequence[bytes]) -> int:
 
 
 class Collection:
-    """The base class of lists, hashes, sets and sorted sets.
-
-    Attributes:
-        type_name: as Redis names it.
-        member_bytes: measured memory of a member, without its own bytes. Level 5 fixes it.
-        content_bytes: the length of all members and their values.
-        counted_bytes: what its database has counted for it.
-        counted_deadline_ms: the `next_deadline_ms` that its database knows; 0 for none.
-        kept_bytes: the computed memory of the members that it has removed while recording, and
-            keeps for `undo`. The journal reads and resets it.
-        is_journaled: whether the open journal has let it record. Only the journal uses it.
-    """
+    """The base class of all values but strings."""
 
     type_name: ClassVar[str] = ""
+    """As Redis names it."""
     member_bytes: ClassVar[int] = 0
+    """Measured memory of a member, without its own bytes. Level 5 fixes it."""
 
     def __init__(self) -> None:
         self.content_bytes = 0
+        """The length of all members and their values."""
         self.counted_bytes = 0
+        """What its database has counted for it."""
         self.counted_deadline_ms = 0
+        """The `next_deadline_ms` that its database knows; 0 for none."""
         self.kept_bytes = 0
+        """The computed memory of the members that it has removed while recording, and keeps for
+        `undo`. The journal reads and resets it."""
         self.is_journaled = False
+        """Whether the open journal has let it record. Only the journal uses it."""
 
     def __len__(self) -> int:
         raise NotImplementedError
@@ -115,11 +112,7 @@ class Collection:
         raise NotImplementedError
 
     def restore(self, part: object) -> None:
-        """Adds the next part of a walk.
-
-        Raises:
-            msgspec.ValidationError: it is no such part.
-        """
+        """Adds the next part of a walk, or raises `msgspec.ValidationError`."""
         raise NotImplementedError
 
     def digest_head(self) -> tuple[object, ...]:

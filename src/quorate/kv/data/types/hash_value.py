@@ -22,11 +22,7 @@ _DEADLINES_STEPS: Final = 30
 
 
 class Hash(Keyed[bytes]):
-    """Its parts are as at level 2: a map, or an array of a map. The deadlines' parts follow.
-
-    Attributes:
-        deadlines: in milliseconds, by field; None if no field has one. Read-only.
-    """
+    """Its parts are as at level 2: a map, or an array of a map. The deadlines' parts follow."""
 
     type_name: ClassVar[str] = "hash"
     member_bytes: ClassVar[int] = 145
@@ -34,6 +30,7 @@ class Hash(Keyed[bytes]):
     def __init__(self) -> None:
         super().__init__()
         self.deadlines: SortedSet | None = None
+        """In milliseconds, by field; None if no field has one. Read-only."""
         self._old_deadlines: SortedSet | None = None
 
     def pop(self, member: bytes) -> bytes | None:

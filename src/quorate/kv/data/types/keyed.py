@@ -26,18 +26,15 @@ ValueT = TypeVar("ValueT")
 
 
 class Keyed(Collection, Generic[ValueT]):
-    """Values by member; none of them is None.
-
-    Attributes:
-        tag: the first item of its parts in snapshots.
-        members: read-only.
-    """
+    """Values by member; none of them is None."""
 
     tag: ClassVar[int] = 0
+    """The first item of its parts in snapshots."""
 
     def __init__(self) -> None:
         super().__init__()
         self.members: dict[bytes, ValueT] | HashedDict[ValueT] = {}
+        """Read-only."""
         # While it records: the old values of changed members, and a copy if it was not hashed.
         self._old_values: Keyed[Any] | None = None
         self._old_listed: tuple[dict[bytes, ValueT], int] | None = None
@@ -46,7 +43,6 @@ class Keyed(Collection, Generic[ValueT]):
         return len(self.members)
 
     def get(self, member: bytes) -> ValueT | None:
-        """Returns the value of a member, or None."""
         members = self.members
         if isinstance(members, HashedDict):  # compiled, a call on the union is twice as slow
             return members.get(member)

@@ -31,11 +31,7 @@ def count_less(ascending: list[bytes], string: bytes) -> int:
 
 
 class SortedEntries:
-    """Sorted, distinct entries. A *rank* is a position in their order, from 0.
-
-    Args:
-        entries: the first entries, already sorted.
-    """
+    """Distinct entries; the first ones have to come sorted. A *rank* is a position, from 0."""
 
     def __init__(self, entries: list[bytes]) -> None:
         self._chunks: list[list[bytes]] = []
@@ -55,7 +51,6 @@ class SortedEntries:
         return self._length
 
     def copy(self) -> "SortedEntries":
-        """Returns an independent copy."""
         copy = SortedEntries([])
         for chunk in self._chunks:
             pause_point()

@@ -54,12 +54,10 @@ def _in_order(entries: list[bytes]) -> list[bytes]:
 
 
 def member_of(entry: bytes) -> bytes:
-    """Returns the member of an entry."""
     return entry[SCORE_BYTES:]
 
 
 def score_of(entry: bytes) -> float:
-    """Returns the score of an entry."""
     if entry[0] >= _SIGN:
         negated: float = _read_double(entry)[0]
         return -negated

@@ -8,7 +8,7 @@ Groups and consumers have numbers, which stand for their names in other rows. A 
     h group p id            a page of the pending list: id, consumer, time, deliveries
     h group o consumer id   a page of the ids that are pending for one consumer
 
-A *page* is a row with up to `PAGE_RECORDS` records of one length, each beginning with an id, in
+A *page* is a row with up to `_PAGE_RECORDS` records of one length, each beginning with an id, in
 ascending order. Its key is a prefix and an id that none of its records exceeds, so the first row
 from an id on is the page for that id.
 
@@ -25,7 +25,7 @@ from quorate.kv.parts import string_parts
 from quorate.protocol.stream_ids import ID_BYTES, MAX_ID, MIN_ID
 from quorate.slices import in_parts, pause_point
 
-PAGE_RECORDS: Final = 64
+_PAGE_RECORDS: Final = 64
 """The computed memory follows from the pages, so level 7 fixes it."""
 
 
@@ -44,7 +44,7 @@ _CONSUMER_BYTES: Final = 24
 _DELIVERY: Final = Struct(">qQ")
 _OWNER_END: Final = ID_BYTES + NUMBER_BYTES
 _PENDING_BYTES: Final = _OWNER_END + 16
-_FILTER_STEPS: Final = 2 * PAGE_RECORDS
+_FILTER_STEPS: Final = 2 * _PAGE_RECORDS
 _IDS_PER_PAUSE: Final = 64
 
 _pack_group: Final = _GROUP.pack
@@ -59,14 +59,7 @@ PENDING_ENTRY_BYTES: Final = 64
 
 
 class GroupConsumer:
-    """A consumer as it was when it was read.
-
-    Attributes:
-        number: identifies it in its group.
-        seen_ms: when it last tried to read or claim.
-        active_ms: when it last got an entry, or `NEVER_ACTIVE`.
-        pending_count: how many entries are pending for it.
-    """
+    """A consumer as it was when it was read."""
 
     __slots__ = ("active_ms", "name", "number", "pending_count", "seen_ms")
 
@@ -75,25 +68,23 @@ class GroupConsumer:
         self.number = number
         self.name = row[_CONSUMER_BYTES:]
         self.seen_ms: int = seen_ms
+        """When it last tried to read or claim."""
         self.active_ms: int = active_ms
+        """When it last got an entry, or `NEVER_ACTIVE`."""
         self.pending_count: int = pending_count
 
 
 class PendingEntry:
-    """An entry that was delivered and is not acknowledged. The stream may have lost it since.
-
-    Attributes:
-        owner: the number of its consumer.
-        delivered_ms: when it was last delivered.
-        deliveries: how often it was delivered.
-    """
+    """An entry that was delivered and is not acknowledged. The stream may have lost it since."""
 
     __slots__ = ("delivered_ms", "deliveries", "entry_id", "owner")
 
     def __init__(self, entry_id: bytes, owner: bytes, delivered_ms: int, deliveries: int) -> None:
         self.entry_id = entry_id
         self.owner = owner
+        """The number of its consumer."""
         self.delivered_ms = delivered_ms
+        """The time of the last delivery."""
         self.deliveries = deliveries
 
     def idle_ms(self, now_ms: int) -> int:
@@ -112,10 +103,7 @@ def new_group_row(number: int, last_id: bytes, entries_read: int) -> bytes:
 class Group:
     """A view of a group, whose methods change the rows at once. Use one view of it at a time.
 
-    Attributes, all read-only:
-        last_id: entries after this id are new to the group.
-        entries_read: how many entries of the stream's whole history come up to `last_id`, or
-            `UNKNOWN_COUNT`.
+    Its attributes are read-only.
     """
 
     __slots__ = (
@@ -135,7 +123,10 @@ class Group:
         number, last_id, entries_read, consumers, pending, last_number = _unpack_group(row)
         self._key = key
         self.last_id: bytes = last_id
+        """Entries after this id are new to the group."""
         self.entries_read: int = entries_read
+        """How many entries of the stream's whole history come up to `last_id`, or
+        `UNKNOWN_COUNT`."""
         self.consumer_count: int = consumers
         self.pending_count: int = pending
         self._last_number: int = last_number
@@ -389,7 +380,7 @@ class _Pages:
             old = b""
         new = b"".join((page[:offset], record, page[offset + len(old) :]))
         is_appended = offset == len(page) and key.endswith(MAX_ID)
-        self._store(key, new, PAGE_RECORDS if is_appended else PAGE_RECORDS // 2)
+        self._store(key, new, _PAGE_RECORDS if is_appended else _PAGE_RECORDS // 2)
         return old
 
     def append(self, records: bytes) -> None:
@@ -398,12 +389,12 @@ class _Pages:
         last_key = self._prefix + MAX_ID
         if page and key != last_key:  # the later pages have gone, so this one becomes the last
             self._rows.set(key, b"")
-        self._store(last_key, page + records, PAGE_RECORDS)
+        self._store(last_key, page + records, _PAGE_RECORDS)
 
     def _store(self, key: bytes, page: bytes, split_records: int) -> None:
         """Stores a page. While it is too long, its first `split_records` become a new page."""
         width, start = self._width, 0
-        while len(page) - start > PAGE_RECORDS * width:
+        while len(page) - start > _PAGE_RECORDS * width:
             stop = start + split_records * width
             last_id = page[stop - width : stop - width + ID_BYTES]
             self._rows.set(self._prefix + last_id, page[start:stop])

@@ -23,18 +23,15 @@ _NO_ROW: Final = (b"", b"")
 
 
 class _Chunk:
-    """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes.
-
-    Attributes:
-        keys: in ascending order.
-        values: by key, so that only a row's neighbours need a search.
-    """
+    """Neighbouring rows. A chunk that a walk or a copy shares is copied before it changes."""
 
     __slots__ = ("_last_key", "_last_position", "is_shared", "keys", "values")
 
     def __init__(self, keys: list[bytes], values: dict[bytes, bytes]) -> None:
         self.keys = keys
+        """In ascending order."""
         self.values = values
+        """By key, so that only a row's neighbours need a search."""
         self.is_shared = False
         self._last_key = b""
         self._last_position = 0
@@ -82,7 +79,6 @@ class SortedRows(Collection):
         return bisect_right(self._bounds, key) if self._bounds else 0
 
     def get(self, key: bytes) -> bytes:
-        """Returns the value of a row."""
         return self._chunks[self._chunk_number(key)].values.get(key, b"")
 
     def first(self, prefix: bytes) -> Row:

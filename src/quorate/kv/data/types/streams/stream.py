@@ -37,14 +37,7 @@ _Part = tuple[int, _Head, list[bytes]]
 
 
 class Trimming:
-    """Which of the oldest entries are to go.
-
-    Attributes:
-        max_length: entries go while there are more.
-        min_id: entries with lesser ids go.
-        is_approximate: whether only whole blocks go.
-        limit: no more entries go; 0 for no limit. Only approximate trimming has one.
-    """
+    """Which old entries go: those beyond `max_length`, and those below `min_id`."""
 
     __slots__ = ("is_approximate", "limit", "max_length", "min_id")
 
@@ -52,16 +45,12 @@ class Trimming:
         self.max_length = MAX_INTEGER
         self.min_id = MIN_ID
         self.is_approximate = False
+        """Whether only whole blocks go."""
         self.limit = 0
+        """At most this many entries go; 0 for no limit. Only approximate trimming has one."""
 
     def count_in(self, block: bytes, length: int, removed: int) -> int:
-        """Returns how many entries of the first block go.
-
-        Args:
-            block: the first block.
-            length: how many entries the stream has.
-            removed: how many entries have gone before.
-        """
+        """Returns how many entries of a block go, with `length` left and `removed` gone."""
         whole = blocks.entry_count(block)
         count = min(whole, max(length - self.max_length, blocks.position_of(block, self.min_id)))
         if self.is_approximate and (count < whole or 0 < self.limit < removed + whole):
@@ -70,16 +59,7 @@ class Trimming:
 
 
 class Stream(SortedRows):
-    """Its members, which `len` counts, are its rows and its head. So it is never empty, and stays.
-
-    Attributes:
-        length: how many entries it has; read-only.
-        block_count: read-only.
-        group_count: read-only.
-        entries_added: how many entries it has ever had.
-        last_id: new entries need greater ids. No entry has a greater one.
-        max_deleted_id: the greatest id that `delete` has removed, or `MIN_ID`.
-    """
+    """Its `len` counts its rows and its head. So it is never empty, and its key stays."""
 
     type_name: ClassVar[str] = "stream"
     tag: ClassVar[int] = 4
@@ -87,11 +67,15 @@ class Stream(SortedRows):
     def __init__(self) -> None:
         super().__init__()
         self.length = 0
+        """How many entries it has. This count and the next two are read-only."""
         self.block_count = 0
         self.group_count = 0
         self.entries_added = 0
+        """How many entries it has ever had."""
         self.last_id = MIN_ID
+        """New entries need greater ids. No entry has a greater one."""
         self.max_deleted_id = MIN_ID
+        """The greatest id that `delete` has removed, or `MIN_ID`."""
         self._last_group = 0  # the number of the newest group
         self._old_head: _Head | None = None  # while it records
 
