@@ -509,7 +509,7 @@ class Cluster(SimulatedCluster):
         server.connect().send("GET", "no such key")
         for _ in range(200):
             self.run(SECOND // 20)
-            if server.node.overview.serving.obstacle:
+            if server.node.overview.serving.reason_not_to_serve:
                 return
         raise AssertionError("it serves")
 

@@ -15,7 +15,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import check_new_node
 from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
-from quorate.node.serving.state import NOT_REMOVED
+from quorate.node.monitoring.serving_state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB

@@ -232,7 +232,7 @@ class Dispatcher:
                 self._run(connection, command, arguments, now)
             return
         needs_no_check = state.is_trusted and not (
-            self.shedding.obstacle or state.is_subscribed or command.channel_right
+            self.shedding.reason or state.is_subscribed or command.channel_right
         )
         if needs_no_check or self._admits(connection, command, arguments, now):
             size = pending_bytes(arguments)
@@ -256,7 +256,7 @@ class Dispatcher:
     ) -> bool:
         """Returns whether a request may proceed. If not, its connection waits or is closed."""
         if (
-            self.shedding.obstacle
+            self.shedding.reason
             and self.shedding.note_command(connection, command, now)
             and not self._logins.is_unauthenticated(connection.state)
         ):

@@ -197,7 +197,7 @@ class Gateway:
 
     def set_obstacle(self, obstacle: str) -> None:
         """Notes why the node cannot serve; empty if it can."""
-        self.shedding.set_obstacle(obstacle)
+        self.shedding.set_reason(obstacle)
         self._parser.is_level_current = not obstacle
 
     def restarted(self, now: int) -> None:
@@ -230,7 +230,7 @@ class Gateway:
         ]
         self._authorizer.refusal = refusal
         if not is_reporting:
-            self._timeouts.expire(now, refusal=refusal, finishes_begun=False, is_hopeless=False)
+            self._timeouts.expire(now, refusal=refusal, finishes_begun=False, cannot_commit=False)
 
     @property
     def is_idle(self) -> bool:
@@ -343,7 +343,7 @@ class Gateway:
         ends_batch: bool = True,
         refusal: bytes | None = None,
         finishes_begun: bool = False,
-        is_hopeless: bool = False,
+        cannot_commit: bool = False,
     ) -> bool:
         """Answers what can be answered, and gives the replica what it has to execute.
 
@@ -354,7 +354,7 @@ class Gateway:
             ends_batch: false while the driver collects more requests for one batch.
             refusal: the reply to all requests while this node cannot serve them.
             finishes_begun: whether submitted requests wait for their outcome despite the refusal.
-            is_hopeless: whether all requests time out at once.
+            cannot_commit: whether all requests time out at once.
 
         Returns:
             Whether the replica got new reads.
@@ -381,7 +381,7 @@ class Gateway:
             if self.shedding.leaving and refusal is None:
                 self._timeouts.expire_all_of(self.shedding.leaving)
             self._timeouts.expire(
-                now, refusal=refusal, finishes_begun=finishes_begun, is_hopeless=is_hopeless
+                now, refusal=refusal, finishes_begun=finishes_begun, cannot_commit=cannot_commit
             )
         self._responder.send_settled(ready, now)
         if dispatcher.killed:  # by the local part of a transaction, before the requests behind it
@@ -442,7 +442,7 @@ class Gateway:
         if self._monitors.count:
             self._dispatcher.killed += self._monitors.forbidden(self._authorizer.may_monitor)
         if trackers.is_used:
-            trackers.advance(can_serve=not is_refusing and not self.shedding.obstacle)
+            trackers.advance(can_serve=not is_refusing and not self.shedding.reason)
 
     def _is_quiet(self, now: int, *, can_submit: bool) -> bool:
         """Whether there is nothing to do for any client, as on most followers."""

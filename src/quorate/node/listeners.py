@@ -61,7 +61,7 @@ class EventListeners:
 
     def take_event(self, event: Event, now: int) -> None:
         if type(event) is Attempted:
-            self.blocked.turns.note(event)
+            self.blocked.claims.note(event)
         elif type(event) is KeyChanged or type(event) is AllKeysChanged:
             self.trackers.take_event(event)
             self.blocked.queues.take_event(event)

@@ -210,7 +210,7 @@ class Node:
         # A program that embeds its own state machine cannot move to another node.
         self._may_shed = has_keys and self._forwards
         self._is_leaving = False
-        self._hopeless_at: int | None = None
+        self._cannot_commit_at: int | None = None
         self._unsaved_quarantine: Quarantine | None = None
         if quarantine is not None:
             self._enter_quarantine(quarantine, now)
@@ -314,9 +314,9 @@ class Node:
             due = earliest(due, self.local.deadline(now))
         if self._cache.is_active:
             due = earliest(due, self._cache.deadline)
-        if self._hopeless_at is None or self.gateway.is_idle:
+        if self._cannot_commit_at is None or self.gateway.is_idle:
             return due
-        return earliest(due, self._hopeless_at)
+        return earliest(due, self._cannot_commit_at)
 
     def take_ready(self, now: int, *, submits: bool = True) -> NodeReady:
         """Applies what is committed, serves clients, and returns the work for the driver.
@@ -361,7 +361,7 @@ class Node:
                 ends_batch=submits,
                 refusal=refusal,
                 finishes_begun=self._serving.was_removed and self._finishes_begun,
-                is_hopeless=self._check_hopeless(now),
+                cannot_commit=self._check_cannot_commit(now),
             )
             if local is not None:
                 has_reads |= local.advance(now, can_submit=can_submit, refusal=refusal)
@@ -442,7 +442,7 @@ class Node:
 
     def _note_obstacle(self) -> None:
         if self._may_shed:
-            self.gateway.set_obstacle(self._serving.obstacle)
+            self.gateway.set_obstacle(self._serving.reason_not_to_serve)
 
     @property
     def _has_leader(self) -> bool:
@@ -454,14 +454,14 @@ class Node:
         """Whether a removed node can still answer the commands that it has forwarded."""
         return self.raft.leader is not None and self._serving.quarantine is None
 
-    def _check_hopeless(self, now: int) -> bool:
+    def _check_cannot_commit(self, now: int) -> bool:
         """Whether this node is shutting down and has had no leader for an election timeout."""
         if not self._is_leaving or self._has_leader:
-            self._hopeless_at = None
+            self._cannot_commit_at = None
             return False
-        if self._hopeless_at is None:
-            self._hopeless_at = now + self._raft_settings.election_timeout_us
-        return now >= self._hopeless_at
+        if self._cannot_commit_at is None:
+            self._cannot_commit_at = now + self._raft_settings.election_timeout_us
+        return now >= self._cannot_commit_at
 
     def _refusal(self) -> bytes | None:
         """Returns the answer to requests that this node cannot serve; None if it can."""

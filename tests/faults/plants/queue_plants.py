@@ -4,7 +4,7 @@ from quorate.kv.data.events.records import Published
 from quorate.node.blocking.attempts import Attempts
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.messages.broker import Broker
-from quorate.node.messages.own_rows import OwnRows
+from quorate.node.messages.subscriber_counts import CountWriter
 from quorate.node.tracking.trackers import Trackers
 
 
@@ -18,14 +18,14 @@ def waiter_misses_a_push(patches):
 
 def subscription_outlasts_a_snapshot(patches):
     """The node keeps its subscribers, although it has skipped the entries with some messages."""
-    counted = OwnRows.counted
+    counted = CountWriter.counted
 
     def ignore_other_writes(self, event, now):
         if event.token:
             counted(self, event, now)
 
     patches.setattr(Broker, "machine_replaced", lambda *_: None)
-    patches.setattr(OwnRows, "counted", ignore_other_writes)
+    patches.setattr(CountWriter, "counted", ignore_other_writes)
 
 
 def message_delivered_again_after_a_replay(patches):

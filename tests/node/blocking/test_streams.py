@@ -4,8 +4,8 @@ import pytest
 from tests.node.blocking.queue_cluster import MS
 
 from quorate.kv.commands.streams.waiting import UNSEEN_MS
+from quorate.node.blocking.claims import HOLD_US
 from quorate.node.blocking.clients import MAX_SERVED, READERS_PER_SERVED
-from quorate.node.blocking.turns import TURN_US
 
 
 def entries(*numbers):
@@ -124,7 +124,7 @@ def test_consumers_learn_that_their_group_is_gone(cluster, command, error):
     wait = "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
     consumers = [cluster.send(cluster.follower, wait) for _ in range(2)]
     cluster.call(command)
-    cluster.run(5 * TURN_US)
+    cluster.run(5 * HOLD_US)
     assert [consumer.take().split()[0] for consumer in consumers] == [error] * 2
 
 

@@ -7,7 +7,7 @@ from tests.node.blocking.queue_cluster import MS, QueueCluster
 from tests.node.cluster import SECOND
 from tests.support.slice_timers import EveryPausePoint
 
-from quorate.node.blocking.turns import TURN_US
+from quorate.node.blocking.claims import HOLD_US
 from quorate.node.limits import NodeLimits
 from quorate.node.parsing.parser import MAX_BLOCKING_KEYS
 from quorate.raft.messages import AppendEntries, Forward, ReadIndex
@@ -204,7 +204,7 @@ def test_turn_of_a_node_without_waiters_passes(cluster):
     gone.close()
     cluster.call("RPUSH k b")
     assert waiter.take_replies() == [[b"k", b"a"]]
-    cluster.run(TURN_US)
+    cluster.run(HOLD_US)
     assert waiter.take_replies() == [[b"k", b"b"]]
 
 
@@ -313,7 +313,7 @@ def test_waiters_are_served_between_long_commands():
     waiters = [cluster.send(server, "BLPOP k 0") for server in (cluster.leader, cluster.follower)]
     script = "redis.call('RPUSH','k','x') for i=1,300 do redis.call('LLEN','k') end"
     cluster.send(cluster.leader, *[f'EVAL "{script}" 0'] * 2)
-    cluster.run(2 * TURN_US)
+    cluster.run(2 * HOLD_US)
     assert [waiter.take_replies() for waiter in waiters] == [[[b"k", b"x"]]] * 2
 
 

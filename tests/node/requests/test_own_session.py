@@ -31,9 +31,9 @@ from quorate.node.auth.logins import Logins
 from quorate.node.gateway import Gateway
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.own_session import OwnSession
-from quorate.node.serving.state import ServingState
 from quorate.protocol.status import Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind

@@ -31,11 +31,11 @@ _PUT_BACK_BYTES: Final = 1024 * 1024
 class _Submitted:
     """An attempt in flight."""
 
-    __slots__ = ("began_at", "turn", "waiter")
+    __slots__ = ("began_at", "ticket", "waiter")
 
-    def __init__(self, waiter: Waiter, turn: int, began_at: int) -> None:
+    def __init__(self, waiter: Waiter, ticket: int, began_at: int) -> None:
         self.waiter = waiter
-        self.turn = turn
+        self.ticket = ticket
         self.began_at = began_at
 
 
@@ -48,13 +48,13 @@ class AttemptOutcome:
         encoded: the reply for the client; empty if the attempt found nothing.
     """
 
-    __slots__ = ("encoded", "number", "reply", "turn", "waiter")
+    __slots__ = ("encoded", "number", "reply", "ticket", "waiter")
 
     def __init__(
-        self, waiter: Waiter, turn: int, number: int, reply: Reply, encoded: bytes
+        self, waiter: Waiter, ticket: int, number: int, reply: Reply, encoded: bytes
     ) -> None:
         self.waiter = waiter
-        self.turn = turn
+        self.ticket = ticket
         self.number = number
         self.reply = reply
         self.encoded = encoded
@@ -95,14 +95,14 @@ class Attempts:
         unanswered = [each.waiter.connection.id for each in self._in_flight.values()]
         return {*unsent, *unanswered, *self._putting_back}
 
-    def submit(self, waiter: Waiter, turn: int, now: int, *, deadline_ms: int) -> None:
+    def submit(self, waiter: Waiter, ticket: int, now: int, *, deadline_ms: int) -> None:
         """Makes an attempt for a waiter; see `Attempt` for the arguments."""
-        waiter.turn, waiter.attempted_at = turn, now
+        waiter.ticket, waiter.attempted_at = ticket, now
         self._last_number += 1
-        self._in_flight[self._last_number] = _Submitted(waiter, turn, now)
+        self._in_flight[self._last_number] = _Submitted(waiter, ticket, now)
         self.statistics.attempts += 1
         user = waiter.connection.state.user
-        attempt = Attempt(turn, waiter.database, user, waiter.arguments, deadline_ms)
+        attempt = Attempt(ticket, waiter.database, user, waiter.arguments, deadline_ms)
         self._writes.add(encode_request(attempt), partial(self._answered, self._last_number), now)
 
     def _answered(self, number: int, reply: Reply, _now: int) -> None:
@@ -110,7 +110,7 @@ class Attempts:
         waiter, is_empty = attempt.waiter, reply is None or type(reply) is NullArray
         encoded = b"" if is_empty else encode_reply(reply, waiter.connection.state.protocol)
         del self._in_flight[number]  # only now, since the encoding may pause
-        self.outcomes.append(AttemptOutcome(waiter, attempt.turn, number, reply, encoded))
+        self.outcomes.append(AttemptOutcome(waiter, attempt.ticket, number, reply, encoded))
 
     # ------------------------------------------------------------------ putting back
 

@@ -26,25 +26,25 @@ from quorate.kv.writes import TOO_LATE
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
 from quorate.node.blocking.batch import NextBatch
+from quorate.node.blocking.claims import Claims
 from quorate.node.blocking.counts import count_blocked
 from quorate.node.blocking.probes import Probes
 from quorate.node.blocking.queues import WaitQueues
 from quorate.node.blocking.read_groups import ReadGroups
 from quorate.node.blocking.shared_replies import SharedReplies
-from quorate.node.blocking.turns import Turns
 from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Source, Waiter
+from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.monitoring.sources import BlockedCounts
 from quorate.node.parsing.parser import Parser
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.results import UNKNOWN
-from quorate.node.serving.state import ServingState
 from quorate.protocol.replies import ErrorReply, NullArray, Reply
 from quorate.protocol.status import Statistics
 from quorate.raft.deadlines import earliest
@@ -66,7 +66,7 @@ class BlockedClients:
 
     Attributes:
         queues: the idle waiters. The gateway reports changed keys to it.
-        turns: decides which elements this node may take. The gateway reports attempts to it.
+        tickets: decides which elements this node may take. The gateway reports attempts to it.
         attempts: the writes for waiters; read-only.
         batch: the dispatcher reports pushes to it.
         groups: the gateway reports their read indexes to it.
@@ -85,7 +85,7 @@ class BlockedClients:
         interest: KeyInterest,
     ) -> None:
         self.queues = WaitQueues(interest)
-        self.turns = Turns(replica.raft.me, self.queues)
+        self.claims = Claims(replica.raft.me, self.queues)
         self.batch = NextBatch()
         self.groups = ReadGroups(pending)
         self._shared = SharedReplies(replica, parser)
@@ -111,7 +111,7 @@ class BlockedClients:
 
     @property
     def _can_serve(self) -> bool:
-        return self._authorizer.refusal is None and not self._serving.obstacle
+        return self._authorizer.refusal is None and not self._serving.reason_not_to_serve
 
     # ------------------------------------------------------------------ arrival
 
@@ -268,7 +268,7 @@ class BlockedClients:
             return now
         if self._may_examine or (self.queues.changed and self._may_probe):
             return now
-        return earliest(self.turns.deadline(), self.groups.deadline())
+        return earliest(self.claims.deadline(), self.groups.deadline())
 
     def advance(self, ready: GatewayReady, now: int) -> None:
         """Handles the outcomes of attempts, and serves the queues of changed keys."""
@@ -280,7 +280,7 @@ class BlockedClients:
             attempts.put_back_held(now)
         if attempts.lines:
             ready.audit, attempts.lines = (*ready.audit, *attempts.lines), []
-        self.turns.expire(now)
+        self.claims.expire(now)
         if not self._can_serve:
             self.close_all()
             self.queues.changed.clear()
@@ -307,13 +307,13 @@ class BlockedClients:
             return self._serve_readers(source, READERS_PER_SERVED * most, now) // READERS_PER_SERVED
         # After an attempt, an error may come from a state that is older than that attempt.
         has_failed = supply is None and waiter.demand.ends_on_error
-        serves_all = has_failed and not self.turns.has_claim(source)
+        serves_all = has_failed and not self.claims.has_claim(source)
         for served in range(most):
             waiter = self.queues.first(source)
             if waiter is None:
                 return served
-            share = 1 if serves_all else self.turns.share(source, supply or 0, now)
-            if not share and not (supply == 0 and self.turns.take_loss(source)):
+            share = 1 if serves_all else self.claims.share(source, supply or 0, now)
+            if not share and not (supply == 0 and self.claims.take_loss(source)):
                 return served
             self._serve(waiter, source, max(1, share), now)
         self.queues.note_change(source)
@@ -329,7 +329,7 @@ class BlockedClients:
         return most
 
     def _serve_reader(self, waiter: Waiter, now: int) -> None:
-        may_share = not waiter.wants_turn and waiter.connection.room > 0
+        may_share = not waiter.wants_ticket and waiter.connection.room > 0
         reply = self._shared.reply_for(waiter) if may_share else b""
         if not reply:
             self._serve(waiter, waiter.sources[0], 1, now)
@@ -340,38 +340,42 @@ class BlockedClients:
         """Makes attempts for elements that are not pushed yet; returns for how many elements."""
         if self._probes.supply(source) is None:  # an attempt would fail
             return 1
-        share = self.turns.share_of_pushed(source, pushes)
+        share = self.claims.share_of_pushed(source, pushes)
         while share > 0:
             waiter = self.queues.first(source)
-            if waiter is None or waiter.wants_turn or not waiter.demand.count:
+            if waiter is None or waiter.wants_ticket or not waiter.demand.count:
                 break
             self.queues.remove(waiter)
             if self._is_permitted(waiter, now):
-                self._attempt(waiter, self.turns.new_turn(), now, is_speculative=waiter.was_empty)
+                self._attempt(
+                    waiter, self.claims.new_ticket(), now, is_speculative=waiter.was_empty
+                )
             share -= waiter.demand.count
         return pushes
 
     def _serve(self, waiter: Waiter, source: Source, share: int, now: int) -> None:
-        """Executes a call, or gives its client the turn. It may claim `share` elements."""
+        """Executes a call, or gives its client the ticket. It may claim `share` elements."""
         self.queues.remove(waiter)
         waiter.is_due = False
         elements = min(share, waiter.demand.count)
         if not self._is_permitted(waiter, now):
             return
-        if waiter.wants_turn:
-            turn = self.turns.hold(source, elements, now) if elements else self.turns.new_turn()
-            self._finish(waiter, encode_integer(turn), now)
+        if waiter.wants_ticket:
+            ticket = (
+                self.claims.hold(source, elements, now) if elements else self.claims.new_ticket()
+            )
+            self._finish(waiter, encode_integer(ticket), now)
         elif elements:
-            self._attempt(waiter, self.turns.claim(source, elements), now, is_speculative=False)
+            self._attempt(waiter, self.claims.claim(source, elements), now, is_speculative=False)
         else:
             self._read_again(waiter, now)
 
-    def _attempt(self, waiter: Waiter, turn: int, now: int, *, is_speculative: bool) -> None:
+    def _attempt(self, waiter: Waiter, ticket: int, now: int, *, is_speculative: bool) -> None:
         """Submits an attempt that expires when its client may get `UNKNOWN`."""
         date_ms = self._replica.state.stored_date_at(self._replica.raft.time_ms(now))
         timeout_ms = self._parser.limits.command_timeout_us // 1000
         waiter.is_new, waiter.is_speculating = False, is_speculative
-        self.attempts.submit(waiter, turn, now, deadline_ms=date_ms + timeout_ms)
+        self.attempts.submit(waiter, ticket, now, deadline_ms=date_ms + timeout_ms)
         if waiter.connection.wait is None:
             self._wait(waiter)
 
@@ -388,11 +392,11 @@ class BlockedClients:
     def _take_outcome(self, outcome: AttemptOutcome, now: int) -> None:
         waiter = outcome.waiter
         if outcome.reply is OUTCOME_UNKNOWN:  # the node may never apply it
-            self.turns.release(outcome.turn)
-        if waiter.turn != outcome.turn:
+            self.claims.release(outcome.ticket)
+        if waiter.ticket != outcome.ticket:
             self.attempts.discard(outcome)
         elif outcome.reply == TOO_LATE and not waiter.is_ending:  # the date may have jumped
-            waiter.turn = 0
+            waiter.ticket = 0
             self._request_read_index(waiter, now)
         elif (
             outcome.reply == TOO_LATE
@@ -409,7 +413,7 @@ class BlockedClients:
             self._wait_again(waiter, now)
 
     def _wait_again(self, waiter: Waiter, now: int) -> None:
-        waiter.turn = 0
+        waiter.ticket = 0
         if waiter.is_ending:
             self._finish(waiter, waiter.last_reply, now)
         else:
@@ -417,7 +421,7 @@ class BlockedClients:
 
     def machine_replaced(self) -> None:
         """Looks at all waiters again, because a snapshot has skipped events."""
-        self.turns.release_all()
+        self.claims.release_all()
         self.queues.note_change_of_all()
 
     # ------------------------------------------------------------------ the end
@@ -427,7 +431,7 @@ class BlockedClients:
         waiter = self._waiters.get(connection_id)
         if waiter is None or waiter.is_ending:
             return False
-        waiter.end_with(_UNBLOCKED if with_error else 0 if waiter.wants_turn else NullArray())
+        waiter.end_with(_UNBLOCKED if with_error else 0 if waiter.wants_ticket else NullArray())
         self.queues.remove(waiter)
         self._waits.wake(waiter.connection, WaitReason.ELEMENT)
         return True
@@ -447,7 +451,7 @@ class BlockedClients:
     def _input_ended(self, waiter: Waiter) -> None:
         """Ends the wait of a client that sends no more. It has probably gone."""
         if waiter.demand.side is not None and not self._pending.is_leaving:
-            waiter.turn = 0  # so its element is put back
+            waiter.ticket = 0  # so its element is put back
         self._close_soon(waiter)
 
     def _close_soon(self, waiter: Waiter) -> None:
@@ -474,7 +478,7 @@ class BlockedClients:
             self._request_read_index(waiter, now)
             return
         is_timeout, waiter.is_ending = not waiter.is_ending, True
-        if waiter.turn:
+        if waiter.ticket:
             if self._replica.is_working(now) and not self._pending.is_leaving:
                 waiter.attempted_at = now
             if now < self._overdue_at(waiter):
@@ -492,7 +496,7 @@ class BlockedClients:
     def _finish(self, waiter: Waiter, reply: bytes, now: int) -> None:
         """Ends a call, with this reply unless it is empty. Only its last attempt is timed."""
         connection = waiter.connection
-        began_at = waiter.attempted_at if waiter.turn else now
+        began_at = waiter.attempted_at if waiter.ticket else now
         self._remove(waiter)
         self._stop_waiting(connection, now)
         if reply and not waiter.is_muted:
@@ -507,7 +511,7 @@ class BlockedClients:
         del self._waiters[waiter.connection.id]
         self._bytes -= waiter.size
         self.queues.remove(waiter)
-        waiter.turn, waiter.is_new = 0, False
+        waiter.ticket, waiter.is_new = 0, False
 
     def _stop_waiting(self, connection: Connection, now: int) -> None:
         if connection.wait is not None:

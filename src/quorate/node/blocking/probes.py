@@ -53,7 +53,7 @@ class Probes:
         demand = None if waits_for is None else waits_for(arguments)
         assert demand is not None
         waiter.set_call(arguments, demand)
-        if waiter.wants_turn:  # the client needs these values for its later slices
+        if waiter.wants_ticket:  # the client needs these values for its later slices
             waiter.end_with(arguments)
 
     def _ask(self, source: Source) -> Reply:

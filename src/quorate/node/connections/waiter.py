@@ -23,7 +23,7 @@ class Waiter:
         size: the memory of the call.
         since: when it began to wait, in microseconds.
         deadline: when it times out; None if it never does.
-        wants_turn: whether the client makes the attempts itself (`QUORATE.AWAIT`).
+        wants_ticket: whether the client makes the attempts itself (`QUORATE.AWAIT`).
 
     Attributes:
         sources: where it waits, each once.
@@ -36,7 +36,7 @@ class Waiter:
         is_due: whether it has to be executed, whatever its sources hold.
         was_empty: whether all sources were empty at one instant since it arrived. Only then is
             nil a true reply.
-        turn: that of its attempt in flight; 0 if there is none.
+        ticket: that of its attempt in flight; 0 if there is none.
         attempted_at: when that attempt began.
         is_speculating: whether that attempt follows a push, after the call had found nothing.
         is_ending: whether it takes `last_reply` unless the attempt in flight finds something.
@@ -66,8 +66,8 @@ class Waiter:
         "size",
         "slot",
         "sources",
-        "turn",
-        "wants_turn",
+        "ticket",
+        "wants_ticket",
         "was_empty",
     )
 
@@ -81,7 +81,7 @@ class Waiter:
         size: int,
         since: int,
         deadline: int | None,
-        wants_turn: bool = False,
+        wants_ticket: bool = False,
     ) -> None:
         self.connection = connection
         self.command = command
@@ -90,14 +90,14 @@ class Waiter:
         self.size = size + _SOURCE_BYTES * len(self.sources)
         self.rank = (since, 0)
         self.deadline = deadline
-        self.wants_turn = wants_turn
+        self.wants_ticket = wants_ticket
         self.is_muted = connection.state.muted_requests != 0
         self.slot: ReplySlot | None = None
         self.is_queued = False
         self.is_new = False
         self.is_due = False
         self.was_empty = False
-        self.turn = 0
+        self.ticket = 0
         self.attempted_at = 0
         self.is_speculating = False
         self.is_ending = False

@@ -20,13 +20,13 @@ from quorate.node.limits import NodeLimits
 from quorate.node.messages.absent_nodes import AbsentNodes
 from quorate.node.messages.delivery import MessageDelivery
 from quorate.node.messages.master_switch import SWITCH_TOPIC, master_switch
-from quorate.node.messages.own_rows import OwnRows
 from quorate.node.messages.subscriber import (
     Subscriber,
     SubscriptionChange,
     final_changes,
     requested_changes,
 )
+from quorate.node.messages.subscriber_counts import CountWriter
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
@@ -92,7 +92,7 @@ class Broker:
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
         self._delivery = MessageDelivery(meter.subscriptions)
         self._absent = AbsentNodes(replica.raft, pending.node_writes, overview.election_timeout_us)
-        self._rows = OwnRows(
+        self._counts = CountWriter(
             replica.raft.me,
             process,
             pending,
@@ -117,7 +117,7 @@ class Broker:
         self.is_used = True
         confirmed: Sequence[bytes | None] = names or subscriber.names(kind) or [None]
         subscriber.unconfirmed += len(confirmed)
-        self._rows.add(requested_changes(subscriber, kind, confirmed, joins=joins))
+        self._counts.add(requested_changes(subscriber, kind, confirmed, joins=joins))
         if self._cannot_serve:
             self._close(subscriber, now, NOT_CONFIRMED)
         else:
@@ -148,7 +148,7 @@ class Broker:
         subscriber = self._subscribers.pop(connection.id, None)
         if subscriber is not None:
             subscriber.has_ended = True
-            self._rows.add(final_changes(subscriber))
+            self._counts.add(final_changes(subscriber))
 
     def _begin_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
         deadline = now + self._limits.command_timeout_us
@@ -234,7 +234,7 @@ class Broker:
     def _counted(self, event: SubscribersCounted, now: int) -> None:
         self.is_used = True
         if event.node == self._replica.raft.me:
-            self._rows.counted(event, now)
+            self._counts.counted(event, now)
         else:
             self._absent.counted(event)
             if event.has_dropped and self._delivery.count(SWITCH_TOPIC):
@@ -247,7 +247,7 @@ class Broker:
     def machine_replaced(self, now: int) -> None:
         """Closes the subscribers. The new machine's first events report the rows that it has."""
         self._close_all("this node has skipped entries with a snapshot", now)
-        self._rows.are_stale = False
+        self._counts.are_stale = False
         self._absent.clear()
 
     def _close_all(self, reason: str, now: int) -> None:
@@ -259,40 +259,40 @@ class Broker:
             if closed:
                 self._audit.append(f"closed the connections of {len(closed)} subscribers: {reason}")
                 self._meter.subscriptions.closed += len(closed)
-            self._rows.are_stale = True
+            self._counts.are_stale = True
         self._evicted = None
-        self._rows.reset()
+        self._counts.reset()
 
     # ------------------------------------------------------------------ the gateway's turn
 
     @property
     def has_work(self) -> bool:
         """Whether `advance` has to be called again at once."""
-        return self._delivery.has_work or self._rows.has_work or bool(self._audit)
+        return self._delivery.has_work or self._counts.has_work or bool(self._audit)
 
     @property
     def has_changes(self) -> bool:
         """Whether `write_counts` has something to write, once there is a leader."""
-        return self.is_used and self._rows.has_changes
+        return self.is_used and self._counts.has_changes
 
     @property
     def is_listening(self) -> bool:
         """Whether messages or confirmations depend on how soon this node applies entries."""
-        return bool(self._delivery.subscribers) or self._rows.has_batch
+        return bool(self._delivery.subscribers) or self._counts.has_batch
 
     def advance(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
         """Delivers some messages, and closes the subscribers that cannot stay."""
-        obstacle = self._obstacle(is_refusing=is_refusing)
-        if obstacle and not self._cannot_serve:
-            self._stop_serving(obstacle, now)
-        self._cannot_serve = bool(obstacle)
+        reason = self._reason_not_to_serve(is_refusing=is_refusing)
+        if reason and not self._cannot_serve:
+            self._stop_serving(reason, now)
+        self._cannot_serve = bool(reason)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
         if self._delivery.has_work and not self._pushes.has_overflowed:
             self._delivery.advance(now)
         if self._delivery.waiting_bytes > self._limits.node_push_bytes:
             self._close_all("messages arrive faster than this node can distribute them", now)
-        if self._absent.since and not obstacle:
+        if self._absent.since and not reason:
             self._absent.advance(now)
         if self._audit:
             ready.audit = (*ready.audit, *self._audit)
@@ -300,16 +300,18 @@ class Broker:
 
     def write_counts(self, now: int, *, can_submit: bool) -> None:
         """Puts the changes of this turn ahead of the clients' writes, which are submitted next."""
-        self._rows.advance(now, can_submit=can_submit)
+        self._counts.advance(now, can_submit=can_submit)
 
-    def _obstacle(self, *, is_refusing: bool) -> str:
+    def _reason_not_to_serve(self, *, is_refusing: bool) -> str:
         """Returns why the node cannot keep subscribers; empty if it can."""
         if self._pending.is_leaving:
             return "stopping"
-        return self._overview.serving.obstacle or ("not the leader" if is_refusing else "")
+        return self._overview.serving.reason_not_to_serve or (
+            "not the leader" if is_refusing else ""
+        )
 
-    def _stop_serving(self, obstacle: str, now: int) -> None:
-        self._close_all(f"this node is {obstacle}", now)
+    def _stop_serving(self, reason: str, now: int) -> None:
+        self._close_all(f"this node is {reason}", now)
         for subscriber in [each for each in self._subscribers.values() if each.unconfirmed]:
             self._close(subscriber, now, NOT_CONFIRMED)
 

@@ -16,9 +16,9 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.meter import DiskMeter
+from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.refusals import Refusals
 from quorate.node.service import machine_of
-from quorate.node.serving.state import ServingState
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import (
@@ -155,7 +155,7 @@ class Overview:
     @property
     def master_address(self) -> str | None:
         """Where Sentinel clients are sent: here, or else to another node that leads."""
-        if not self.serving.obstacle:
+        if not self.serving.reason_not_to_serve:
             return self.info.client_address
         return None if self._raft.is_leader else self.leader_address
 
@@ -278,7 +278,7 @@ class Overview:
             is_replaying=self._replica.state.last_applied
             < min(self._index_at_start, raft.last_index),
             clock_ms=info.read_wall_clock_ms(),
-            obstacle=self.serving.obstacle,
+            obstacle=self.serving.reason_not_to_serve,
             comparison=self.comparer.status(info.read_monotonic_us()),
             quarantine=self.serving.quarantine,
             date_ms=self._level.dates.cluster_date(now),

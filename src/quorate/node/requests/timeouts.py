@@ -61,7 +61,7 @@ class Timeouts:
         return self._due(next(iter(self._unanswered)))
 
     def expire(
-        self, now: int, *, refusal: bytes | None, finishes_begun: bool, is_hopeless: bool
+        self, now: int, *, refusal: bytes | None, finishes_begun: bool, cannot_commit: bool
     ) -> None:
         """Answers requests that have timed out or that this node cannot serve.
 
@@ -71,7 +71,7 @@ class Timeouts:
                 it can, or may soon.
             finishes_begun: whether requests that were submitted before wait for their outcome in
                 spite of the refusal.
-            is_hopeless: whether no request should wait any longer.
+            cannot_commit: whether no request should wait any longer.
         """
         pending = self._pending
         self._finishes_begun = finishes_begun
@@ -80,10 +80,10 @@ class Timeouts:
             for slot, request in list(self._unanswered.items()):
                 if slot in self._unanswered and self._is_refused(request):
                     pending.abandon(slot, refusal)
-        elif is_hopeless:
+        elif cannot_commit:
             while self._unanswered:
                 pending.abandon(next(iter(self._unanswered)))
-        if is_hopeless:
+        if cannot_commit:
             pending.node_writes.abandon_all(now)
         self._abandon_due(now)
         pending.abandon_lost_reads()

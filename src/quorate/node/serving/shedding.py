@@ -12,8 +12,8 @@ from typing import Final
 
 from quorate.kv.table.definition import Definition
 from quorate.node.connections.connection import Connection
+from quorate.node.monitoring.serving_state import UNCONFIRMED
 from quorate.node.parsing.definition import needs_cluster
-from quorate.node.serving.state import UNCONFIRMED
 from quorate.node.traits import Trait
 from quorate.wire.resp_reply import encode_error
 
@@ -32,24 +32,24 @@ class Shedding:
         uses_loading: whether later connections get `LOADING`.
 
     Attributes:
-        obstacle: why the node cannot serve; empty if it can. While it is set, call `note_command`
+        reason: why the node cannot serve; empty if it can. While it is set, call `note_command`
             for each command. Read-only.
         leaving: the connections that have yet to be closed, by id; read-only.
     """
 
     def __init__(self, connections: dict[int, Connection], *, uses_loading: bool) -> None:
-        self.obstacle = ""
+        self.reason = ""
         self.leaving: dict[int, Connection] = {}
         self._connections = connections
         self._uses_loading = uses_loading
         self._without_loading: set[int] = set()
 
-    def set_obstacle(self, obstacle: str) -> None:
-        """Starts shedding when an obstacle appears, and stops when there is none any more."""
-        if bool(obstacle) != bool(self.obstacle):
-            self.leaving = self._connections.copy() if obstacle else {}
+    def set_reason(self, reason: str) -> None:
+        """Sheds clients for as long as the reason is not empty."""
+        if bool(reason) != bool(self.reason):
+            self.leaving = self._connections.copy() if reason else {}
             self._without_loading = set(self.leaving)
-        self.obstacle = obstacle
+        self.reason = reason
 
     def forget(self, connection_id: int) -> None:
         """Removes a client that has disconnected."""
@@ -73,7 +73,7 @@ class Shedding:
             self._without_loading.add(connection.id)
         if not needs_cluster(command):
             return False
-        grace_us = UNCONFIRMED_GRACE_US if self.obstacle == UNCONFIRMED else GRACE_US
+        grace_us = UNCONFIRMED_GRACE_US if self.reason == UNCONFIRMED else GRACE_US
         if now >= connection.opened_at + grace_us:
             self.leaving[connection.id] = connection
         return self._uses_loading and connection.id not in self._without_loading

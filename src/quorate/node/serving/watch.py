@@ -12,7 +12,7 @@ request: subscribers, caches and blocked clients send none.
 from typing import Final
 
 from quorate.kv.reads import Query
-from quorate.node.serving.state import ServingState
+from quorate.node.monitoring.serving_state import ServingState
 from quorate.protocol.replies import Reply
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica

@@ -19,11 +19,11 @@ from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
 from quorate.kv.eviction import Evictor, Victims
 from quorate.node.blocking.attempts import Attempts
+from quorate.node.blocking.claims import Claims
 from quorate.node.blocking.clients import BlockedClients
-from quorate.node.blocking.turns import Turns
 from quorate.node.messages.absent_nodes import AbsentNodes
 from quorate.node.messages.broker import Broker
-from quorate.node.messages.own_rows import OwnRows
+from quorate.node.messages.subscriber_counts import CountWriter
 from quorate.node.requests.own_session import OwnSession
 from quorate.node.tracking.trackers import Trackers
 from quorate.raft import core
@@ -267,8 +267,10 @@ RARE_EVENTS = (
     RareEvent("a Clerk fences a write that timed out", Writes, "fenced"),
     RareEvent("a Clerk's request for a session is lost", Writes, "opening_lost"),
     # Queues, messages and caches
-    RareEvent("an attempt finds nothing", Turns, "note", lambda _turns, attempt: attempt.was_empty),
-    RareEvent("a node loses an element to another node", Turns, "_note_loss"),
+    RareEvent(
+        "an attempt finds nothing", Claims, "note", lambda _turns, attempt: attempt.was_empty
+    ),
+    RareEvent("a node loses an element to another node", Claims, "_note_loss"),
     RareEvent("an attempt outlasts its client's wait", Attempts, "discard"),
     RareEvent("a node puts an element back", Attempts, "_put_back"),
     RareEvent("a node reports an element that may be lost", Attempts, "_report_loss"),
@@ -289,7 +291,7 @@ RARE_EVENTS = (
     ),
     RareEvent("a leader drops an absent node's subscribers", AbsentNodes, "_answered"),
     RareEvent(
-        "a change of subscriptions is repeated", OwnRows, "reset", lambda rows: rows.has_batch
+        "a change of subscriptions is repeated", CountWriter, "reset", lambda rows: rows.has_batch
     ),
     RareEvent("a node closes its trackers", Trackers, "finish_all", len),
     RareEvent("a key is evicted", Victims, "_remove"),

@@ -70,7 +70,7 @@ def hello(context: NodeContext) -> Reply:
         "proto": state.protocol,
         "id": context.connection.id,
         "mode": "standalone",
-        "role": "replica" if overview.serving.obstacle else "master",
+        "role": "replica" if overview.serving.reason_not_to_serve else "master",
         "modules": [],
     }
 

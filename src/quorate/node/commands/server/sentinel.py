@@ -78,7 +78,7 @@ _SENTINEL.define_help(wrong_length="")
 def role(context: NodeContext) -> Reply:
     """A node that cannot serve is a replica without a link to its master."""
     overview = context.node.overview
-    if not overview.serving.obstacle:
+    if not overview.serving.reason_not_to_serve:
         return [b"master", context.node.replica.raft.commit_index, []]
     address = overview.master_address
     host, port = ("?", 0) if address is None else parse_address(address)

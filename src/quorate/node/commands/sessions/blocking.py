@@ -1,7 +1,8 @@
-"""Blocking commands for clients with a session: they wait for a turn, and then make an attempt.
+"""Blocking commands for clients with a session: they wait for a ticket, then make an attempt.
 
 A write of a session has to be the same on every node that it is sent to, and has one reply. So it
-never waits. The waiting is a read, which a client can repeat anywhere.
+never waits. The waiting is a read, which a client can repeat anywhere. The protocol calls the
+ticket a *turn*.
 """
 
 from typing import Final
@@ -55,7 +56,7 @@ def _find_blocking(call: Arguments, parser: Parser) -> Command:
     is_raw=True,
     admission=_admission(_AWAITED_CALL),
 )
-def await_turn(context: NodeContext) -> Waiter | int:
+def await_ticket(context: NodeContext) -> Waiter | int:
     arguments, now = context.arguments, context.now
     waited_ms = parse_number(arguments[1], "waited-ms", least=0)
     timeout_ms = parse_number(arguments[2], "timeout-ms", least=0)
@@ -64,7 +65,7 @@ def await_turn(context: NodeContext) -> Waiter | int:
     context.parse_inner(command, call, context.size)
     demand = context.parser.demand(command, call)
     if demand is None:
-        return context.gateway.blocked.turns.new_turn()
+        return context.gateway.blocked.claims.new_ticket()
     return Waiter(
         context.connection,
         command,
@@ -73,7 +74,7 @@ def await_turn(context: NodeContext) -> Waiter | int:
         size=context.size,
         since=now - 1000 * waited_ms,
         deadline=deadline_after(timeout_ms, now),
-        wants_turn=True,
+        wants_ticket=True,
     )
 
 
@@ -87,7 +88,7 @@ def await_turn(context: NodeContext) -> Waiter | int:
     admission=_admission(_ATTEMPTED_CALL),
 )
 def attempt(context: NodeContext) -> Write:
-    turn = parse_number(context.arguments[1], "turn", least=1)
+    ticket = parse_number(context.arguments[1], "turn", least=1)
     call = context.arguments[_ATTEMPTED_CALL:]
     command = _find_blocking(call, context.parser)
     write = context.parse_inner(command, call, context.size)
@@ -95,5 +96,5 @@ def attempt(context: NodeContext) -> Write:
         raise RefusedError(f"QUORATE.ATTEMPT takes a write command; '{command.name}' is none")
     context.parser.demand(command, call)
     database = context.parser.database(context.state)
-    encoded = encode_request(Attempt(turn, database, context.state.user, call))
+    encoded = encode_request(Attempt(ticket, database, context.state.user, call))
     return Write(encoded, write.returned, write.cost_keys)

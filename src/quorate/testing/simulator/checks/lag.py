@@ -86,7 +86,7 @@ class LagCheck:
         node = driver.node
         reached = _applied(node) + node.state.is_entry_open
         if client is None or client.driver is not driver:
-            if reached < majority_applied and not node.overview.serving.obstacle:
+            if reached < majority_applied and not node.overview.serving.reason_not_to_serve:
                 self._clients[server] = _SilentClient(driver, majority_applied, now)
         elif client.is_closed:
             server.happened["shed clients while behind"] += 1

@@ -55,7 +55,7 @@ class _Batch:
         self.refused: frozenset[bytes] = frozenset()
 
 
-class OwnRows:
+class CountWriter:
     """Writes the counts of one node.
 
     Args:

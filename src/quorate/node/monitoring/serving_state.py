@@ -31,7 +31,7 @@ class ServingState:
         self._data_id = data_id
 
     @property
-    def obstacle(self) -> str:
+    def reason_not_to_serve(self) -> str:
         """Why the node cannot serve, as `NodeStatus` reports it; empty if it can."""
         if self.quarantine is not None:
             return "quarantined"

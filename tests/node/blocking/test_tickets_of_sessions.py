@@ -1,27 +1,27 @@
-"""`QUORATE.AWAIT` gives a client its turn, and the client makes the attempt in its session."""
+"""`QUORATE.AWAIT` gives a client its ticket, and the client makes the attempt in its session."""
 
 from tests.node.blocking.queue_cluster import MS
 
-from quorate.node.blocking.turns import TURN_US
+from quorate.node.blocking.claims import HOLD_US
 
 
-def test_attempt_in_a_turn_takes_effect_once_on_any_node(cluster):
+def test_attempt_in_a_ticket_takes_effect_once_on_any_node(cluster):
     session = cluster.call("QUORATE.SESSION")
     first, second = (cluster.send(cluster.follower, "QUORATE.AWAIT 0 0 BLPOP k 1") for _ in "ab")
     cluster.call("RPUSH k a")
-    (turn,) = first.take_replies()
-    attempt = f"ONCE {session} 1 0 QUORATE.ATTEMPT {turn} BLPOP k 1"
+    (ticket,) = first.take_replies()
+    attempt = f"ONCE {session} 1 0 QUORATE.ATTEMPT {ticket} BLPOP k 1"
     assert [cluster.call(attempt, server) for server in cluster.up] == [[b"k", b"a"]] * 3
-    cluster.run(2 * TURN_US)
+    cluster.run(2 * HOLD_US)
     assert not second.take()
 
 
-def test_unused_turn_passes_to_the_next_waiter(cluster):
+def test_unused_ticket_passes_to_the_next_waiter(cluster):
     cluster.send(cluster.follower, "QUORATE.AWAIT 0 0 BLPOP k 0")
     plain = cluster.send(cluster.follower, "BLPOP k 0")
     cluster.call("RPUSH k a")
     assert not plain.take()
-    cluster.run(TURN_US)
+    cluster.run(HOLD_US)
     assert plain.take_replies() == [[b"k", b"a"]]
 
 

@@ -6,7 +6,7 @@ its state still shows the element.
 
 **Nodes take turns.** The leader sees an element first, and would win nearly every race. So all
 nodes note, in the order of the log, the nodes whose attempts found nothing. Each of these is *owed*
-one element, and the others leave that element alone for `TURN_US`. A node that has a waiter and
+one element, and the others leave that element alone for `HOLD_US`. A node that has a waiter and
 sees another node win sends one attempt anyway, to be owed the next element.
 
 All of this is a hint. An attempt is safe at any time, and nodes may differ in their notes.
@@ -21,14 +21,14 @@ from quorate.node.blocking.queues import WaitQueues
 from quorate.node.connections.waiter import Source
 from quorate.raft.deadlines import earliest
 
-TURN_US: Final = 20_000
-"""How long an element is left for another node, or for a client that has got its turn."""
+HOLD_US: Final = 20_000
+"""How long an element is left for another node, or for a client that has got its ticket."""
 MAX_NOTED_SOURCES: Final = 10_000
 """Beyond it, the node forgets which nodes are owed an element of the source noted first."""
 MAX_OWED_NODES: Final = 16
-"""For one source. More can only be named by clients that invent their turns."""
+"""For one source. More can only be named by clients that invent their tickets."""
 _NUMBER_BITS: Final = 32
-"""A turn is the id of its node, followed by a number of this length."""
+"""A ticket is the id of its node, followed by a number of this length."""
 
 
 class _Claim:
@@ -39,7 +39,7 @@ class _Claim:
         self.elements = elements
 
 
-class Turns:
+class Claims:
     """The claims of one node, and its notes on all nodes.
 
     Args:
@@ -51,9 +51,9 @@ class Turns:
         self._node = node
         self._queues = queues
         self._number = 0
-        self._claims: dict[int, _Claim] = {}  # by turn
+        self._claims: dict[int, _Claim] = {}  # by ticket
         self._claimed: dict[Source, int] = {}
-        self._held_until: OrderedDict[int, int] = OrderedDict()  # by turn of a client
+        self._held_until: OrderedDict[int, int] = OrderedDict()  # by ticket of a client
         self._left_until: OrderedDict[Source, int] = OrderedDict()
         self._owed: OrderedDict[int, list[int]] = OrderedDict()  # by hash, since keys may be long
         self._lost: set[Source] = set()  # another node has won since this one was last served
@@ -68,7 +68,7 @@ class Turns:
         if spare <= 0 and not claimed and is_owed and owed.index(self._node) < supply:
             spare = 1
         if spare <= 0 < supply - claimed:
-            self._left_until.setdefault(source, now + TURN_US)
+            self._left_until.setdefault(source, now + HOLD_US)
         else:
             self._left_until.pop(source, None)
         return max(0, spare)
@@ -82,38 +82,41 @@ class Turns:
         return source in self._claimed
 
     def take_loss(self, source: Source) -> bool:
-        """Returns once whether this node has lost a race, and needs an empty attempt to be owed."""
+        """Returns whether to make an attempt that will find nothing, and forgets a lost race.
+
+        After another node has won a race, such an attempt makes this one owed the next element.
+        """
         has_lost = source in self._lost
         self._lost.discard(source)
         is_owed = self._node in self._owed.get(hash(source), [])
         return has_lost and not is_owed and not self.has_claim(source)
 
-    def new_turn(self) -> int:
-        """Returns a turn that claims nothing."""
+    def new_ticket(self) -> int:
+        """Returns a ticket that claims nothing."""
         self._number = self._number % (2**_NUMBER_BITS - 1) + 1
         return self._node << _NUMBER_BITS | self._number
 
     def claim(self, source: Source, elements: int) -> int:
-        """Claims elements until the attempt with the returned turn is applied."""
-        turn = self.new_turn()
-        self._claims[turn] = _Claim(source, elements)
+        """Claims elements until the attempt with the returned ticket is applied."""
+        ticket = self.new_ticket()
+        self._claims[ticket] = _Claim(source, elements)
         self._claimed[source] = self._claimed.get(source, 0) + elements
         self._lost.discard(source)
-        return turn
+        return ticket
 
     def hold(self, source: Source, elements: int, now: int) -> int:
-        """Does what `claim` does, for at most `TURN_US`: a client may never make its attempt."""
+        """Does what `claim` does, for at most `HOLD_US`: a client may never make its attempt."""
         self.expire(now)
-        turn = self.claim(source, elements)
-        self._held_until[turn] = now + TURN_US
-        return turn
+        ticket = self.claim(source, elements)
+        self._held_until[ticket] = now + HOLD_US
+        return ticket
 
-    def release(self, turn: int) -> None:
-        """Ends the claim of a turn, if it still has one."""
-        claim = self._claims.pop(turn, None)
+    def release(self, ticket: int) -> None:
+        """Ends the claim of a ticket, if it still has one."""
+        claim = self._claims.pop(ticket, None)
         if claim is None:
             return
-        self._held_until.pop(turn, None)
+        self._held_until.pop(ticket, None)
         claimed = self._claimed.pop(claim.source) - claim.elements
         if claimed:
             self._claimed[claim.source] = claimed
@@ -121,17 +124,17 @@ class Turns:
 
     def release_all(self) -> None:
         """Ends all claims, because a snapshot may cover their attempts."""
-        for turn in [*self._claims]:
-            self.release(turn)
+        for ticket in [*self._claims]:
+            self.release(ticket)
 
     # ------------------------------------------------------------------ the other nodes
 
     def note(self, attempt: Attempted) -> None:
         """Handles an attempt of any node."""
-        turn, was_empty = attempt.turn, attempt.was_empty
-        node = turn >> _NUMBER_BITS
+        ticket, was_empty = attempt.turn, attempt.was_empty
+        node = ticket >> _NUMBER_BITS
         if node == self._node:
-            self.release(turn)
+            self.release(ticket)
         has_rival = node != self._node and self._queues.has_waiters
         if not (was_empty or self._owed or has_rival):
             return
@@ -176,7 +179,7 @@ class Turns:
         return earliest(next(iter(held), None), next(iter(left), None))
 
     def expire(self, now: int) -> None:
-        """Ends the turns of clients and of other nodes that have not used them in time."""
+        """Frees the elements that clients or other nodes have not taken in time."""
         while self._held_until and next(iter(self._held_until.values())) <= now:
             self.release(next(iter(self._held_until)))
         while self._left_until and next(iter(self._left_until.values())) <= now:
