@@ -14,6 +14,7 @@ from quorate.testing.simulator.checks.history import History
 from quorate.testing.simulator.cluster import SimulatedCluster, address_of
 from quorate.testing.simulator.settings import ClientSettings, ServerSettings
 from quorate.testing.simulator.workloads.appends import LargeValuesClient, PlainClient
+from quorate.testing.simulator.workloads.base import ClientSetup
 
 LARGE_VALUES = 4
 """With as many large values, a snapshot has several sections and is sent in several pieces."""
@@ -63,22 +64,13 @@ class SnapshotCluster(SimulatedCluster):
         return self._add_writer(b"busy", [address_of(server.id)], BUSY_WRITER)
 
     def add_large_values(self, servers, **options):
-        client = LargeValuesClient(
-            servers=servers, dial=self.dial, scheduler=self.scheduler, rng=self.rng, **options
-        )
-        return self._add(client)
+        return self._add(LargeValuesClient(self._setup(servers), **options))
 
     def _add_writer(self, name, servers, settings):
-        client = PlainClient(
-            name,
-            servers=servers,
-            dial=self.dial,
-            scheduler=self.scheduler,
-            history=self.history,
-            rng=self.rng,
-            settings=settings,
-        )
-        return self._add(client)
+        return self._add(PlainClient(self._setup(servers), name, self.history, settings))
+
+    def _setup(self, servers):
+        return ClientSetup(servers, self.dial, self.scheduler, self.rng)
 
     def _add(self, client):
         self.clients.append(client)

@@ -130,3 +130,12 @@ def test_deadline_behind_an_entry_that_waits_for_a_stalled_disk(seed):
     The date itself is still checked then: seed 211 ends at such a moment.
     """
     run_with_everything(seed)
+
+
+@pytest.mark.parametrize("seed", [467, 966])
+def test_repetitions_do_not_outgrow_a_slow_log(seed):
+    """A cluster has to recover when its log commits more slowly than requests time out.
+
+    Followers repeated their proposals every 200 ms, faster than the leader committed them.
+    """
+    World(draw_options(seed, seconds=6, upgrade=True, slices=False)).run()

@@ -15,6 +15,7 @@ from quorate.raft.messages import AppendEntries
 from quorate.testing.simulator.cluster import address_of
 from quorate.testing.simulator.machines import slow_line
 from quorate.testing.simulator.workloads.appends import LargeValuesClient
+from quorate.testing.simulator.workloads.base import ClientSetup
 
 MEGABYTE = 1_000_000
 MBIT = 1_000_000 // 8
@@ -41,10 +42,7 @@ def count_leaders_and_copies(monkeypatch, nodes, mbit_per_s):
     links = list(itertools.permutations(cluster.servers, 2))
     cluster.network.limit_speed(links, mbit_per_s * MBIT)
     client = LargeValuesClient(
-        servers=[address_of(cluster.leader.id)],
-        dial=cluster.dial,
-        scheduler=cluster.scheduler,
-        rng=cluster.rng,
+        ClientSetup([address_of(cluster.leader.id)], cluster.dial, cluster.scheduler, cluster.rng),
         min_bytes=MEGABYTE - 1,
         max_bytes=MEGABYTE,
         keys=3,

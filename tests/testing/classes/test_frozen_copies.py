@@ -1,4 +1,4 @@
-"""A picture shows each change that a snapshot could make, and names its place."""
+"""A frozen copy shows each change that a snapshot could make, and names its place."""
 
 from collections import OrderedDict
 from dataclasses import dataclass
@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from quorate.testing.classes.frozen_copies import find_difference, picture_of
+from quorate.testing.classes.frozen_copies import find_difference, freeze
 
 
 @dataclass
@@ -18,7 +18,7 @@ SHARED = [1]
 
 
 def difference(one, other):
-    return find_difference(picture_of({"x": one}), picture_of({"x": other}))
+    return find_difference(freeze({"x": one}), freeze({"x": other}))
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,13 @@ from quorate.embedded.link import EventListener, NodeLink
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.testing.classes.frozen_copies import shorten
 from quorate.testing.classes.steps import MistakeError, tag
-from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.checks.history import (
+    History,
+    RecordedAppend,
+    RecordedOperation,
+    RecordedRead,
+    Writer,
+)
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.violations import HistoryError
 
@@ -29,19 +35,13 @@ _KEY = b"the log"
 _MAX_PAUSE_S = 0.4
 _TICK_S = 0.125
 
-RecordedOperation = RecordedAppend | RecordedRead
-
 
 class ClientRound(NamedTuple):
-    """One run of a client's function.
-
-    Attributes:
-        writer: names the client in the history.
-        listeners: the callbacks that it has added, which end with it.
-    """
+    """One run of a client's function."""
 
     writer: Writer
     listeners: list[EventListener]
+    """The callbacks that it has added, which end with it."""
 
 
 CLIENT_ROUND: ContextVar[ClientRound] = ContextVar("client round")
@@ -49,32 +49,23 @@ CLIENT_ROUND: ContextVar[ClientRound] = ContextVar("client round")
 
 
 class PlacedQuery(msgspec.Struct):
-    """A query on its way to the machine.
-
-    Attributes:
-        query: the real query.
-        operation: its record.
-        lengths: how long the value was, for each answer that the machine has given.
-    """
+    """A query on its way to the machine."""
 
     query: QueryCall
     operation: RecordedRead
     lengths: list[tuple[bytes, int]] = []
+    """How long the value was, for each answer that the machine has given."""
 
 
 class CallLog:
-    """Records calls and their executions.
-
-    Attributes:
-        history: all calls.
-        commands: the calls of commands, by the number in their tag.
-        value: the names of the executed commands, in order.
-    """
+    """Records calls and their executions."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.history = History()
         self.commands: list[RecordedAppend] = []
+        """The calls of commands, by the number in their tag."""
         self.value = b""
+        """The names of the executed commands, in order."""
         self._scheduler = scheduler
         self._texts: dict[RecordedOperation, tuple[str, str]] = {}
         self._executions: dict[RecordedAppend, tuple[bytes, int]] = {}
@@ -149,10 +140,7 @@ class RecordingLink(NodeLink):
     """The link of a simulated process, which records all calls.
 
     Args:
-        node_id: the id of its node.
-        log: records the calls.
         describe: returns the text of an encoded call.
-        rng: draws the pauses.
     """
 
     def __init__(

@@ -54,16 +54,7 @@ class ProgramClient:
     """Runs a client's function again and again, in each process of its node.
 
     Args:
-        function: the user's function.
         number: its position among the clients, from 1.
-        rng: its random numbers.
-        report: called with a mistake of the client.
-
-    Attributes:
-        function: the user's function.
-        name: the name of the function, and the number.
-        has_returned: whether the function has ever returned.
-        repeats: whether the function is run again when it has ended.
     """
 
     def __init__(
@@ -78,7 +69,9 @@ class ProgramClient:
         name = getattr(getattr(function, "func", function), "__name__", "client")
         self.name = f"{name.strip('<>')} {number}"
         self.has_returned = False
+        """Whether the function has ever returned."""
         self.repeats = True
+        """Whether the function is run again when it has ended."""
         self._rng = rng
         self._report = report
         self._starts = 0
@@ -140,36 +133,30 @@ def _is_caused_by_faults(error: BaseException) -> bool:
     return isinstance(error, kinds) and not isinstance(error, CommandError)
 
 
-class Installation(NamedTuple):
-    """The program on one server.
+# ---------------------------------------------------------------------- their servers
 
-    Attributes:
-        service: what its node replicates.
-        host: the class, as the clients call it.
-        clients: the clients that live on this server.
-        calls: records their calls.
-        inspector: gets their mistakes.
-        rng: draws their pauses.
-    """
+
+class Installation(NamedTuple):
+    """The program on one server."""
 
     service: Service
     host: ClassHost
+    """The class, as the clients call it."""
     clients: Sequence[ProgramClient]
+    """The clients that live on this server."""
     calls: CallLog
     inspector: Inspector
     rng: random.Random
+    """Draws the pauses of the clients."""
 
 
 class ProgramServer(SimulatedServer):
-    """A server that starts the clients of its installation with each process.
-
-    Attributes:
-        loops: the event loop of each process so far.
-    """
+    """A server that starts the clients of its installation with each process."""
 
     def __init__(self, *args: Any, **options: Any) -> None:  # noqa: ANN401 - those of the base
         super().__init__(*args, **options)
         self.loops: list[VirtualLoop] = []
+        """The event loop of each process so far."""
         self._installation: Installation
         self._link: RecordingLink | None = None
 

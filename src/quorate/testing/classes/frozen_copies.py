@@ -1,6 +1,6 @@
-"""Pictures of a class's state: immutable copies that can be compared, and say where they differ.
+"""Frozen deep copies of a class's state, which can be compared and say where they differ.
 
-A picture does not use the encoding of snapshots, so it shows what that encoding loses. It keeps
+Such a copy does not use the encoding of snapshots, so it shows what that encoding loses. It keeps
 types, the order of dicts, and which objects are shared. It leaves out the order of sets.
 """
 
@@ -13,70 +13,67 @@ from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
-MAX_SHOWN = 100
+_MAX_SHOWN = 100
 """How many characters of a value are shown in a message."""
 
 _PLAIN = frozenset((int, str, bytes, type(None)))
 _SETS = ("set", "frozenset")
 
 
-class Picture(NamedTuple):
-    """A value that is not a plain int, str, bytes or None.
-
-    Attributes:
-        kind: the name of its type; the whole text of a value that has no parts.
-        keys: the keys of a dict, or the names of fields; None for a sequence or set.
-        parts: the pictures of its items, values or fields; None if it has no parts.
-        has_fields: whether the keys are names of fields.
-    """
+class FrozenCopy(NamedTuple):
+    """A value that is not a plain int, str, bytes or None."""
 
     kind: str
+    """The name of its type; the whole text of a value that has no parts."""
     keys: tuple[object, ...] | None = None
+    """The keys of a dict, or the names of fields; None for a sequence or set."""
     parts: tuple[object, ...] | None = None
+    """The copies of its items, values or fields; None if it has no parts."""
     has_fields: bool = False
+    """Whether the keys are names of fields."""
 
 
 class Difference(NamedTuple):
-    """The first place at which two pictures differ, and the two values there, as texts."""
+    """The first place at which two copies differ, and the two values there, as texts."""
 
     path: str
     one: str
     other: str
 
 
-def picture_of(attributes: dict[str, object]) -> Picture:
-    """Returns the picture of a state with these attributes."""
-    return _Painter().fields("", sorted(attributes.items()))
+def freeze(attributes: dict[str, object]) -> FrozenCopy:
+    """Returns a frozen copy of a state with these attributes."""
+    return _Freezer().fields("", sorted(attributes.items()))
 
 
-class _Painter:
+class _Freezer:
     def __init__(self) -> None:
         self._seen: dict[int, int] = {}
 
-    def fields(self, kind: str, fields: list[tuple[str, object]]) -> Picture:
+    def fields(self, kind: str, fields: list[tuple[str, object]]) -> FrozenCopy:
         names = tuple([name for name, _ in fields])
-        return Picture(kind, names, self._all([value for _, value in fields]), has_fields=True)
+        return FrozenCopy(kind, names, self._all([value for _, value in fields]), has_fields=True)
 
     def _all(self, values: Iterable[object]) -> tuple[object, ...]:
         return tuple([each if type(each) in _PLAIN else self._one(each) for each in values])
 
-    def _one(self, value: Any) -> Picture:
+    def _one(self, value: Any) -> FrozenCopy:
         kind = type(value).__name__
         if isinstance(value, enum.Enum):
-            return Picture(f"{kind}.{value.name}")
+            return FrozenCopy(f"{kind}.{value.name}")
         if _is_mutable(value):
             if id(value) in self._seen:
-                return Picture(f"the {kind} that is also elsewhere (#{self._seen[id(value)]})")
+                return FrozenCopy(f"the {kind} that is also elsewhere (#{self._seen[id(value)]})")
             self._seen[id(value)] = len(self._seen)
         if isinstance(value, dict):
-            return Picture(kind, self._all(value), self._all(value.values()))
+            return FrozenCopy(kind, self._all(value), self._all(value.values()))
         if isinstance(value, list | tuple | deque):
-            return Picture(kind, None, self._all(value))
+            return FrozenCopy(kind, None, self._all(value))
         if isinstance(value, set | frozenset):
-            return Picture(kind, None, tuple(sorted(self._all(value), key=repr)))
+            return FrozenCopy(kind, None, tuple(sorted(self._all(value), key=repr)))
         if (fields := _fields_of(value)) is not None:
             return self.fields(kind, fields)
-        return Picture(kind if " at 0x" in (text := repr(value)) else text)
+        return FrozenCopy(kind if " at 0x" in (text := repr(value)) else text)
 
 
 def _is_mutable(value: Any) -> bool:
@@ -96,13 +93,13 @@ def _fields_of(value: Any) -> list[tuple[str, object]] | None:
 def find_difference(
     one: object, other: object, path: str = "self", *, both_have: bool = False
 ) -> Difference | None:
-    """Returns where two pictures differ; None if they are equal.
+    """Returns where two copies differ; None if they are equal.
 
     With `both_have`, a field counts only if both have it, as for two versions of a class.
     """
     if one == other:
         return None
-    if isinstance(one, Picture) and isinstance(other, Picture) and one.kind == other.kind:
+    if isinstance(one, FrozenCopy) and isinstance(other, FrozenCopy) and one.kind == other.kind:
         for step, mine, theirs in _pairs(one, other):
             if both_have and one.has_fields and _MISSING in (mine, theirs):
                 continue
@@ -113,10 +110,10 @@ def find_difference(
     return Difference(path, shorten(_text_of(one)), shorten(_text_of(other)))
 
 
-_MISSING = Picture("missing")
+_MISSING = FrozenCopy("missing")
 
 
-def _pairs(one: Picture, other: Picture) -> Iterator[tuple[str, object, object]]:
+def _pairs(one: FrozenCopy, other: FrozenCopy) -> Iterator[tuple[str, object, object]]:
     """Yields the parts that belong together, with the step that leads to them."""
     if one.parts is None or other.parts is None or one.kind in _SETS:
         return
@@ -133,22 +130,22 @@ def _pairs(one: Picture, other: Picture) -> Iterator[tuple[str, object, object]]
         yield step, mine.get(key, _MISSING), theirs.get(key, _MISSING)
 
 
-def _text_of(picture: object) -> str:
-    if not isinstance(picture, Picture):
-        return repr(picture)
-    if picture.parts is None:
-        return picture.kind
-    parts = [_text_of(part) for part in picture.parts[:MAX_SHOWN]]
-    if picture.keys is None:
+def _text_of(frozen: object) -> str:
+    if not isinstance(frozen, FrozenCopy):
+        return repr(frozen)
+    if frozen.parts is None:
+        return frozen.kind
+    parts = [_text_of(part) for part in frozen.parts[:_MAX_SHOWN]]
+    if frozen.keys is None:
         items = ", ".join(parts)
-        return f"[{items}]" if picture.kind == "list" else f"{picture.kind}([{items}])"
-    pairs = zip(picture.keys, parts, strict=False)
-    if picture.has_fields:
-        return f"{picture.kind}({', '.join(f'{name}={part}' for name, part in pairs)})"
+        return f"[{items}]" if frozen.kind == "list" else f"{frozen.kind}([{items}])"
+    pairs = zip(frozen.keys, parts, strict=False)
+    if frozen.has_fields:
+        return f"{frozen.kind}({', '.join(f'{name}={part}' for name, part in pairs)})"
     items = ", ".join(f"{_text_of(key)}: {part}" for key, part in pairs)
-    return f"{{{items}}}" if picture.kind == "dict" else f"{picture.kind}({{{items}}})"
+    return f"{{{items}}}" if frozen.kind == "dict" else f"{frozen.kind}({{{items}}})"
 
 
-def shorten(text: str, length: int = MAX_SHOWN) -> str:
+def shorten(text: str, length: int = _MAX_SHOWN) -> str:
     """Cuts a text to a length."""
     return text if len(text) <= length else text[: length - 1] + "…"

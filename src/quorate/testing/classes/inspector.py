@@ -20,7 +20,7 @@ from quorate.embedded.services import ServedClass, class_service
 from quorate.node.service import Service
 from quorate.replica.state_machine import Place
 from quorate.testing.classes.calls import CallLog, PlacedQuery
-from quorate.testing.classes.frozen_copies import Picture, find_difference, picture_of, shorten
+from quorate.testing.classes.frozen_copies import FrozenCopy, find_difference, freeze, shorten
 from quorate.testing.classes.local_inputs import LocalInput, watch_local_inputs
 from quorate.testing.classes.steps import (
     ExecutedStep,
@@ -65,23 +65,20 @@ class _InspectedMachine(SteppedMachine, ServedClass):
 
 
 class Inspector:
-    """Finds the mistakes of a class in one run.
-
-    Attributes:
-        hosts: the host of each class, which all nodes share.
-        steps: all steps, in the order of the log.
-        copy_latest: returns a new copy of the state after the last step.
-        mistake: the first mistake that was found.
-    """
+    """Finds the mistakes of a class in one run."""
 
     def __init__(self, subject: SimulationSubject, calls: CallLog, scheduler: Scheduler) -> None:
         self.hosts = {
             release.cls: ClassHost(release.cls, report=self._note_incident, around=self._around)
             for release in subject.releases
         }
+        """The host of each class, which all nodes share."""
         self.steps: list[ExecutedStep] = []
+        """All steps, in the order of the log."""
         self.copy_latest: Callable[[], Replicated] = subject.releases[0].cls
+        """Returns a new copy of the state after the last step."""
         self.mistake: MistakeError | None = None
+        """The first mistake that was found."""
         self._subject = subject
         self._calls = calls
         self._scheduler = scheduler
@@ -181,7 +178,7 @@ class Inspector:
                 call=call,
                 length=len(self._calls.value),
                 outcome=outcome,
-                picture=_picture_of(machine),
+                frozen=_freeze_state(machine),
                 classes=[],
             )
         )
@@ -210,7 +207,7 @@ class Inspector:
         if (result := self._describe_reply(machine, reply)) != step.result:
             detail = f"It {step.result} {one}, but {result} {other}."
         elif found := find_difference(
-            step.picture, _picture_of(machine), both_have=cls is not first_cls
+            step.frozen, _freeze_state(machine), both_have=cls is not first_cls
         ):
             detail = f"{found.path} is {found.one} {one}, but {found.other} {other}."
         else:
@@ -253,8 +250,8 @@ class Inspector:
             copy = new_copy()
         except Exception as error:  # noqa: BLE001 - it may run the user's code, and is reported
             return f"After {step.text}, no snapshot can hold the state.\n{describe_error(error)}"
-        picture = step.picture if cls is step.classes[0] else _picture_of(machine)
-        if found := find_difference(picture, _picture_of(copy)):
+        frozen = step.frozen if cls is step.classes[0] else _freeze_state(machine)
+        if found := find_difference(frozen, _freeze_state(copy)):
             return (
                 f"After {step.text}, a snapshot changes the state.\n"
                 f"{found.path} is {found.one}, but comes back as {found.other}."
@@ -287,13 +284,13 @@ class Inspector:
             self.report(MistakeError(text, query.operation, is_conclusive=True))
 
 
-def _picture_of(machine: ClassMachine) -> Picture:
-    return picture_of(vars(machine.instance))
+def _freeze_state(machine: ClassMachine) -> FrozenCopy:
+    return freeze(vars(machine.instance))
 
 
 def _describe_change(before: ExecutedStep, machine: ClassMachine) -> str:
     is_other_class = type(machine.instance) is not before.classes[0]
-    found = find_difference(before.picture, _picture_of(machine), both_have=is_other_class)
+    found = find_difference(before.frozen, _freeze_state(machine), both_have=is_other_class)
     if found is None:
         return "A timer was scheduled or cancelled."
     return f"{found.path} was {found.one}, and is {found.other}."

@@ -49,17 +49,13 @@ _QUORATE = str(Path(quorate.__file__).parent) + os.sep
 
 
 class LocalInput(NamedTuple):
-    """A use of something that differs between nodes.
-
-    Attributes:
-        what: what the command did, such as "reads the clock".
-        advice: what to do instead.
-        where: the function, and the user's line that led to it.
-    """
+    """A use of something that differs between nodes."""
 
     what: str
+    """What the command did, such as "reads the clock"."""
     advice: str
     where: str
+    """The function, and the user's line that led to it."""
 
 
 @contextlib.contextmanager

@@ -31,7 +31,6 @@ class OtherProcesses:
     """Starts the processes at once, so that they import the classes while the runs go on.
 
     Args:
-        classes: the classes of all releases.
         batch: chooses the hash seeds.
 
     Raises:

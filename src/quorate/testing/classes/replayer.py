@@ -40,6 +40,50 @@ class ClassSource(NamedTuple):
     qualified_name: str
 
 
+IN_REPLAYER = "QUORATE_IN_REPLAYER"
+"""This variable is set in such a process."""
+
+Outcomes = list[tuple[Place, StepOutcome]]
+
+
+class ReplayJob(NamedTuple):
+    """A log, and the position of the class that applies it among the sources."""
+
+    cls: int
+    entries: list[Entry]
+
+
+def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
+    outcomes: Outcomes = []
+
+    def run_step(machine: SteppedMachine, step: StepInput) -> bytes | None:
+        changes = machine.changes
+        reply = step.run()
+        if step.place.position > 0 or machine.changes != changes:
+            outcomes.append((step.place, StepOutcome.of(machine, reply)))
+        return reply
+
+    state = ReplicatedState(
+        SteppedMachine(host, run_step), SessionTable(SessionLimits()), latest_level=LEVELS.highest
+    )
+    for entry in entries:
+        state.apply(entry)
+    return outcomes
+
+
+def _main() -> None:
+    sources = msgspec.json.decode(sys.argv.pop(), type=list[ClassSource])
+    with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
+        with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - no path of a file
+            os.dup2(nowhere.fileno(), sys.stdout.fileno())  # the class may print
+        hosts = [ClassHost(import_class(each), report=lambda _: None) for each in sources]
+        jobs = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=list[ReplayJob])
+        output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in jobs]))
+
+
+# ---------------------------------------------------------------------- finding a class
+
+
 def source_of(cls: type) -> ClassSource:
     """Returns where a class is defined.
 
@@ -145,47 +189,6 @@ def _compile_stand_in(file: str, function: str) -> CodeType:
     tree.body = [each for each in tree.body if getattr(each, "module", None) == "__future__"]
     tree.body.append(stand_in)
     return compile(tree, file, "exec")
-
-
-IN_REPLAYER = "QUORATE_IN_REPLAYER"
-"""This variable is set in such a process."""
-
-Outcomes = list[tuple[Place, StepOutcome]]
-
-
-class ReplayJob(NamedTuple):
-    """A log, and the position of the class that applies it among the sources."""
-
-    cls: int
-    entries: list[Entry]
-
-
-def _replay(host: ClassHost, entries: list[Entry]) -> Outcomes:
-    outcomes: Outcomes = []
-
-    def run_step(machine: SteppedMachine, step: StepInput) -> bytes | None:
-        changes = machine.changes
-        reply = step.run()
-        if step.place.position > 0 or machine.changes != changes:
-            outcomes.append((step.place, StepOutcome.of(machine, reply)))
-        return reply
-
-    state = ReplicatedState(
-        SteppedMachine(host, run_step), SessionTable(SessionLimits()), latest_level=LEVELS.highest
-    )
-    for entry in entries:
-        state.apply(entry)
-    return outcomes
-
-
-def _main() -> None:
-    sources = msgspec.json.decode(sys.argv.pop(), type=list[ClassSource])
-    with os.fdopen(os.dup(sys.stdout.fileno()), "wb") as output:
-        with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - no path of a file
-            os.dup2(nowhere.fileno(), sys.stdout.fileno())  # the class may print
-        hosts = [ClassHost(import_class(each), report=lambda _: None) for each in sources]
-        jobs = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=list[ReplayJob])
-        output.write(msgspec.msgpack.encode([_replay(hosts[cls], log) for cls, log in jobs]))
 
 
 if __name__ == "__main__":

@@ -25,6 +25,12 @@ from quorate.testing.classes.world import ClassWorld
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.swarm.page import render
 
+ClassT = TypeVar("ClassT", bound=Replicated)
+
+_SEEDS_PER_BATCH = 10
+"""This many seeds share two other processes, because a process takes long to start."""
+
+
 _SHOWN_STEPS = 8
 _FATES = {
     "unknown": ", which never learned the outcome",
@@ -46,70 +52,6 @@ class SimulationError(AssertionError):
         super().__init__(text)
         self.seed = seed
         self.page = page
-
-
-def report(
-    world: ClassWorld, *, name: str, replay: str, pages: Path | None, is_repeatable: bool
-) -> SimulationError:
-    """Writes the page of a run that has failed, and returns the error for the user.
-
-    Args:
-        world: the run.
-        name: the name of the class.
-        replay: the command that replays it.
-        pages: gets a new folder for the page; by default the system's temporary folder does.
-        is_repeatable: whether a second run with its seed was the same.
-    """
-    if pages is not None:
-        pages.mkdir(parents=True, exist_ok=True)
-    page = Path(tempfile.mkdtemp(prefix="simulation-", dir=pages)).resolve()
-    page /= re.sub(r"\W", "", name) + f"-seed-{world.seed}.html"
-    title = f"{name}, seed {world.seed}"
-    page.write_text(render(world.recorder.recording(), title=title, replay=replay), "utf-8")
-    failure = world.failure
-    if isinstance(failure, MistakeError):
-        what, blamed = str(failure), failure.step
-    else:
-        what, blamed = f"{type(failure).__name__}: {failure}", None
-    first, _, rest = what.partition("\n")
-    lines = [first, *textwrap.indent(rest, "    ").splitlines(), ""]
-    lines += _last_steps(world, blamed)
-    if not is_repeatable:
-        lines += [
-            "A second run with this seed went differently. For a replay, clients must not use the",
-            "real clock or the order of a set, and `reset=` must clear what they share.",
-            "",
-        ]
-    lines += [f"Replay: {replay}", f"Page:   {page.as_uri()}"]
-    return SimulationError("\n".join(lines), seed=world.seed, page=page)
-
-
-def _last_steps(world: ClassWorld, blamed: ExecutedStep | None) -> list[str]:
-    steps = world.inspector.steps
-    if blamed is not None:
-        steps = steps[: steps.index(blamed) + 1]
-    if not steps:
-        return []
-    shown = steps[-_SHOWN_STEPS:]
-    heading = f"The last {len(shown)} of {len(steps)} steps" if len(shown) < len(steps) else "Steps"
-    heading += ", in the order of the log:"
-    return [heading, *(_describe_step(step, is_blamed=step is blamed) for step in shown), ""]
-
-
-def _describe_step(step: ExecutedStep, *, is_blamed: bool) -> str:
-    caller = ""
-    if step.call is not None:
-        caller = f"  (by {client_of(step.call)}{_FATES.get(step.call.outcome, '')})"
-    result = f" {step.result}" if step.result not in ("", "returns None") else ""
-    return (
-        f"{'>' if is_blamed else ' '} {step.at_us / SECOND_US:7.3f} s  {step.text}{result}{caller}"
-    )
-
-
-ClassT = TypeVar("ClassT", bound=Replicated)
-
-SEEDS_PER_BATCH = 10
-"""This many seeds share two other processes, because a process takes long to start."""
 
 
 class SimulationSummary(NamedTuple):
@@ -234,13 +176,21 @@ class Simulation:
     ) -> SimulationError:
         hash_seed = os.environ.get("PYTHONHASHSEED", "")
         variables = f"PYTHONHASHSEED={hash_seed} " * hash_seed.isdigit()
-        return report(
-            world,
-            name=subject.releases[0].cls.__name__,
-            replay=f"{variables}QUORATE_SEED={world.seed} {self._command}",
-            pages=self._pages,
-            is_repeatable=_run_one(subject, world.seed, reset).now == world.now,
-        )
+        replay = f"{variables}QUORATE_SEED={world.seed} {self._command}"
+        is_repeatable = _run_one(subject, world.seed, reset).now == world.now
+        page = self._write_page(world, subject.releases[0].cls.__name__, replay)
+        lines = _describe_failure(world, is_repeatable=is_repeatable)
+        lines += [f"Replay: {replay}", f"Page:   {page.as_uri()}"]
+        return SimulationError("\n".join(lines), seed=world.seed, page=page)
+
+    def _write_page(self, world: ClassWorld, name: str, replay: str) -> Path:
+        if self._pages is not None:
+            self._pages.mkdir(parents=True, exist_ok=True)
+        page = Path(tempfile.mkdtemp(prefix="simulation-", dir=self._pages)).resolve()
+        page /= re.sub(r"\W", "", name) + f"-seed-{world.seed}.html"
+        title = f"{name}, seed {world.seed}"
+        page.write_text(render(world.recorder.recording(), title=title, replay=replay), "utf-8")
+        return page
 
 
 def _choose_seeds(seeds: int | Iterable[int]) -> Sequence[int]:
@@ -262,7 +212,7 @@ def _read_number(variable: str) -> int | None:
 
 
 def _batch_of(seed: int) -> int:
-    return (seed - 1) // SEEDS_PER_BATCH
+    return (seed - 1) // _SEEDS_PER_BATCH
 
 
 def _batches_of(seeds: Sequence[int]) -> Iterable[list[int]]:
@@ -300,4 +250,47 @@ def _summary_of(world: ClassWorld) -> SimulationSummary:
         crashes=happened["ended"],
         lost_disks=happened["disks lost"],
         restored_snapshots=happened["states restored"],
+    )
+
+
+# ---------------------------------------------------------------------- a failure as text
+
+
+def _describe_failure(world: ClassWorld, *, is_repeatable: bool) -> list[str]:
+    failure = world.failure
+    if isinstance(failure, MistakeError):
+        what, blamed = str(failure), failure.step
+    else:
+        what, blamed = f"{type(failure).__name__}: {failure}", None
+    first, _, rest = what.partition("\n")
+    lines = [first, *textwrap.indent(rest, "    ").splitlines(), ""]
+    lines += _last_steps(world, blamed)
+    if not is_repeatable:
+        lines += [
+            "A second run with this seed went differently. For a replay, clients must not use the",
+            "real clock or the order of a set, and `reset=` must clear what they share.",
+            "",
+        ]
+    return lines
+
+
+def _last_steps(world: ClassWorld, blamed: ExecutedStep | None) -> list[str]:
+    steps = world.inspector.steps
+    if blamed is not None:
+        steps = steps[: steps.index(blamed) + 1]
+    if not steps:
+        return []
+    shown = steps[-_SHOWN_STEPS:]
+    heading = f"The last {len(shown)} of {len(steps)} steps" if len(shown) < len(steps) else "Steps"
+    heading += ", in the order of the log:"
+    return [heading, *(_describe_step(step, is_blamed=step is blamed) for step in shown), ""]
+
+
+def _describe_step(step: ExecutedStep, *, is_blamed: bool) -> str:
+    caller = ""
+    if step.call is not None:
+        caller = f"  (by {client_of(step.call)}{_FATES.get(step.call.outcome, '')})"
+    result = f" {step.result}" if step.result not in ("", "returns None") else ""
+    return (
+        f"{'>' if is_blamed else ' '} {step.at_us / SECOND_US:7.3f} s  {step.text}{result}{caller}"
     )

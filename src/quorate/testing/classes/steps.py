@@ -17,7 +17,7 @@ from quorate.classes.host import ClassHost
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.replica.state_machine import Place, SnapshotRefusedError
-from quorate.testing.classes.frozen_copies import Picture
+from quorate.testing.classes.frozen_copies import FrozenCopy
 from quorate.testing.simulator.checks.history import RecordedAppend
 from quorate.testing.simulator.violations import HistoryError
 
@@ -30,38 +30,32 @@ def tag(command: bytes, number: int) -> bytes:
     return _TAG + number.to_bytes(_NUMBER_BYTES) + command
 
 
-def untag(tagged: bytes) -> tuple[bytes, int]:
+def _untag(tagged: bytes) -> tuple[bytes, int]:
     """Returns the arguments of `tag`."""
     assert tagged.startswith(_TAG), "all commands of a simulation come from its clients"
     return tagged[1 + _NUMBER_BYTES :], int.from_bytes(tagged[1 : 1 + _NUMBER_BYTES])
 
 
 class StepInput(NamedTuple):
-    """What a machine is about to do.
-
-    Attributes:
-        place: the entry, and the position in it. Timers have position 0.
-        run: does it; returns the reply if it is a command.
-        call: the number of the command's call.
-    """
+    """What a machine is about to do."""
 
     place: Place
+    """The entry, and the position in it. Timers have position 0."""
     run: Callable[[], bytes | None]
+    """Executes the step; returns the reply if it is a command."""
     call: int = 0
+    """The number of the command's call."""
 
 
 class SteppedMachine(ClassMachine):
-    """A class's machine that lets a function run each of its steps.
-
-    Attributes:
-        place: the place of its last step.
-    """
+    """A class's machine that lets a function run each of its steps."""
 
     def __init__(
         self, host: ClassHost, run_step: Callable[["SteppedMachine", StepInput], bytes | None]
     ) -> None:
         super().__init__(host)
         self.place = Place(0, 0)
+        """The place of its last step."""
         self._run_step = run_step
         self._entry = {"index": 0, "date_ms": 0, "level": 1}
 
@@ -74,7 +68,7 @@ class SteppedMachine(ClassMachine):
         self._run_step(self, StepInput(self._next_place(), partial(super().declare, declaration)))
 
     def apply(self, command: bytes) -> bytes:
-        command, call = untag(command)
+        command, call = _untag(command)
         run = partial(super().apply, command)
         reply = self._run_step(self, StepInput(self._next_place(), run, call))
         assert reply is not None
@@ -103,15 +97,12 @@ class SteppedMachine(ClassMachine):
 
 
 class StepOutcome(NamedTuple):
-    """What has to be equal wherever a step is executed.
-
-    Attributes:
-        reply: a checksum of the reply.
-        state: the digest of the state afterwards.
-    """
+    """What has to be equal wherever a step is executed."""
 
     reply: bytes
+    """A checksum of the reply."""
     state: bytes
+    """The digest of the state afterwards."""
 
     @classmethod
     def of(cls, machine: ClassMachine, reply: bytes | None) -> "StepOutcome":
@@ -127,31 +118,24 @@ def digest_of(machine: ClassMachine) -> bytes:
 
 
 class ExecutedStep(msgspec.Struct, kw_only=True, eq=False):
-    """A step, as the first node executed it.
-
-    Attributes:
-        place: where it is in the log.
-        text: names it, such as `transfer('a', 'b', 5)`.
-        result: its result or exception as a text; empty if it has none.
-        at_us: when it was executed.
-        node: the node that executed it.
-        call: its call; None unless it is a command.
-        length: the length of `CallLog.value` afterwards.
-        outcome: what other nodes must get too.
-        picture: the state afterwards.
-        classes: the classes that have executed it so far.
-    """
+    """A step, as the first node executed it."""
 
     place: Place
     text: str
+    """Names it, such as `transfer('a', 'b', 5)`."""
     result: str
+    """Its result or exception as a text; empty if it has none."""
     at_us: int
     node: int
     call: RecordedAppend | None
+    """Its call; None unless it is a command."""
     length: int
+    """The length of `CallLog.value` afterwards."""
     outcome: StepOutcome
-    picture: Picture
+    frozen: FrozenCopy
+    """The state afterwards."""
     classes: list[type[Replicated]]
+    """The classes that have executed it so far."""
 
 
 class MistakeError(HistoryError):

@@ -11,7 +11,7 @@ import msgspec
 from quorate.classes.replicated import Replicated, definition_of
 from quorate.testing.classes.local_inputs import is_users_file
 
-MAX_NODES = 7
+_MAX_NODES = 7
 _MAX_ERROR_LINES = 10
 
 ClientFunction = Callable[[Any], Awaitable[object]]
@@ -19,24 +19,17 @@ StateCheck = Callable[[Any], object]
 
 
 class ProgramRelease(msgspec.Struct, frozen=True):
-    """The program on a node.
-
-    Attributes:
-        cls: the class that the node replicates.
-        clients: the clients of the whole cluster.
-        clients_cls: the class whose methods these clients call.
-    """
+    """The program on a node."""
 
     cls: type[Replicated]
     clients: tuple[ClientFunction, ...]
+    """The clients of the whole cluster."""
     clients_cls: type[Replicated]
+    """The class whose methods these clients call."""
 
 
 class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
     """The arguments of `Simulation.run`, which describes them.
-
-    Attributes:
-        releases: the program before an upgrade, and the one after it if there is one.
 
     Raises:
         TypeError: a client or a check is of the wrong kind.
@@ -44,6 +37,7 @@ class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     releases: tuple[ProgramRelease, ...]
+    """The program before an upgrade, and the one after it if there is one."""
     invariant: StateCheck | None
     final: StateCheck | None
     may_raise_after_change: tuple[type[Exception], ...]
@@ -52,8 +46,8 @@ class SimulationSubject(msgspec.Struct, frozen=True, kw_only=True):
     settle_seconds: int
 
     def __post_init__(self) -> None:
-        if not 1 <= self.nodes <= MAX_NODES:
-            raise ValueError(f"nodes is a number from 1 to {MAX_NODES}; got {self.nodes!r}")
+        if not 1 <= self.nodes <= _MAX_NODES:
+            raise ValueError(f"nodes is a number from 1 to {_MAX_NODES}; got {self.nodes!r}")
         for name in ("seconds", "settle_seconds"):
             if not isinstance(value := getattr(self, name), int) or value < 1:
                 raise ValueError(f"{name} is a whole number, at least 1; got {value!r}")

@@ -41,8 +41,6 @@ class VirtualLoop(asyncio.AbstractEventLoop):
     """Runs each callback as an action of a simulated process.
 
     Args:
-        scheduler: virtual time.
-        process: runs the callbacks.
         on_error: called with each exception of a callback.
     """
 

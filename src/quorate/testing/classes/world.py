@@ -7,8 +7,7 @@ the cluster must become whole, every call must end, and the user's final check m
 import contextlib
 import logging
 import random
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import cast
 
@@ -19,7 +18,7 @@ from quorate.node.limits import NodeLimits
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.replica.settings import SessionLimits
-from quorate.testing.classes.calls import CallLog, RecordedOperation, client_of
+from quorate.testing.classes.calls import CallLog, client_of
 from quorate.testing.classes.clients import (
     Installation,
     ProgramClient,
@@ -35,19 +34,21 @@ from quorate.testing.classes.subject import (
     describe_failed_check,
 )
 from quorate.testing.simulator.checks.healing import describe_down, describe_lag
+from quorate.testing.simulator.checks.history import RecordedOperation
 from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.faults.operator import Operator, Tolerance
+from quorate.testing.simulator.faults.operator import Operator
 from quorate.testing.simulator.faults.schedule import Faults
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.recording import RunRecorder
+from quorate.testing.simulator.run_loop import RunLoop
 from quorate.testing.simulator.settings import (
     RATES_FOR_EXPIRY,
     RunOptions,
     ServerSettings,
     draw_network_faults,
     draw_server_settings,
+    fork,
 )
-from quorate.testing.simulator.world import HEALING_US
 
 _TEMPO = 6
 _OUTAGES_S = (40, 0, 3, 0, 12)
@@ -60,7 +61,7 @@ _MAX_RAFT_STATES = (500, 2_000, 8_000)
 _CALM_US = SECOND_US
 """How long clients are still started again when the cluster is whole."""
 _OPERATOR_PAUSE_US = 300_000
-_POLL_US = 100_000
+_UPGRADE_POLL_US = 100_000
 _STEPS_BETWEEN_UPGRADES = (2, 30)
 """How many steps there are before each server is upgraded, so that both versions execute some."""
 
@@ -73,22 +74,15 @@ class _Options(RunOptions, frozen=True):
         return _OUTAGES_S[self.seed % len(_OUTAGES_S)] * SECOND_US
 
 
-class ClassWorld:
-    """A cluster that replicates a class, its clients and its faults.
-
-    Attributes:
-        seed: determines everything that happens.
-        recorder: records the run for its page.
-        calls: the calls of the clients.
-        inspector: has checked the steps of the class.
-        entries: the committed entries, from the first on.
-        failure: the error that has ended the run.
-    """
+class ClassWorld(RunLoop):
+    """A cluster that replicates a class, its clients and its faults."""
 
     def __init__(self, subject: SimulationSubject, seed: int) -> None:
         self.seed = seed
         self.entries: list[Entry] = []
+        """The committed entries, from the first on."""
         self.failure: Exception | None = None
+        """The error that has ended the run."""
         self._subject = subject
         self._options = options = _Options(
             seed=seed,
@@ -97,58 +91,42 @@ class ClassWorld:
             tempo=_TEMPO,
             without=("disconnect clients",),  # they have no connections
         )
-        self._duration_us = subject.seconds * SECOND_US + options.outage_us
         self._rng = random.Random(f"class of {seed}")
         self.recorder = RunRecorder(describe=self._describe_call)
-        self._cluster = cluster = self._build_cluster()
-        self._scheduler = cluster.scheduler
+        cluster = self._build_cluster()
+        super().__init__(cluster, subject.seconds * SECOND_US + options.outage_us, self.recorder)
+        self._servers = cluster.programs
         self.calls = CallLog(self._scheduler)
         self.inspector = Inspector(subject, self.calls, self._scheduler)
         self._clients: dict[NodeId, list[ProgramClient]] = {}
         self._operator = Operator(
-            cluster.servers,
-            cluster.in_use,
+            cluster,
             dial=cluster.dial,
-            scheduler=self._scheduler,
-            rng=self._fork(),
+            rng=fork(self._rng),
             extra_pause_us=_OPERATOR_PAUSE_US,
             notify=self.recorder.mark,
             only_repairs=True,
         )
-        tolerance = Tolerance(cluster.in_use, cluster.invariants.configurations, self._operator)
         self._faults = Faults(
-            self._scheduler,
-            cluster.network,
-            cluster.in_use,
+            cluster,
             (),
-            can_spare=tolerance.can_spare,
+            can_spare=self._operator.can_spare,
             loses_disks=True,
-            election_timeout_us=cluster.settings.node.raft.election_timeout_us,
             options=options,
-            rng=self._fork(),
+            rng=fork(self._rng),
             notify=self.recorder.mark,
         )
         self.recorder.begin(self._scheduler, cluster.in_use, self.calls.history)
 
-    @property
-    def now(self) -> int:
-        """The present time, in virtual microseconds."""
-        return self._scheduler.now
-
-    @property
-    def happened(self) -> Counter[str]:
-        """How often each event has happened on the servers, by name."""
-        return sum((server.happened for server in self._cluster.in_use), Counter[str]())
-
     def run(self) -> None:
         """Simulates the run until it ends, or sets `failure`."""
-        with self._own_surroundings():
+        with self._own_random_and_log():
             try:
-                self._run()
+                self._run_phases()
             except Exception as error:  # noqa: BLE001 - whatever ends the run is its failure
                 self.fail(self.inspector.mistake or error)
             finally:
-                for server in self._cluster.programs:
+                for server in self._servers:
                     server.end_clients()
                     for loop in server.loops:
                         loop.close()
@@ -158,49 +136,19 @@ class ClassWorld:
         self.failure = error
         self.recorder.failed(error)
 
-    def _run(self) -> None:
-        servers = self._cluster.programs
-        for server in servers:
-            self._install(server, self._subject.releases[0])
-            server.start()
-        if len(self._subject.releases) > 1:
-            self._plan_upgrades(self._rng.sample(servers, len(servers)))
-        self._operator.start()
-        self._faults.start(until=self._duration_us)
-        self._scheduler.run_until(self._duration_us, self._after_event)
-        self._faults.heal()
-        self._wait_for(self._describe_damage, HEALING_US)
-        self._operator.stop()
-        self._scheduler.run_until(self.now + _CALM_US, self._after_event)
-        for client in self._all_clients():
-            client.repeats = False
-        self._wait_for(partial(self._describe_open_call, self.now), HEALING_US)
-        self._wait_for(self._describe_unfinished_work, self._subject.settle_seconds * SECOND_US)
-        for server in self._cluster.programs:
-            for loop in server.loops:
-                loop.report_unnoticed_errors()
-            server.end_clients()
-        self._after_event()
-        self._wait_for(self._describe_lag, HEALING_US)
-        self._cluster.compare_states(self._cluster.in_use)
-        self.calls.check()
-
     # ------------------------------------------------------------------ building
-
-    def _fork(self) -> random.Random:
-        return random.Random(self._rng.getrandbits(64))
 
     def _build_cluster(self) -> ProgramCluster:
         def draw_hardware(_node: NodeId) -> Hardware:
             return Hardware(
                 clock_start_us=self._rng.randrange(1_000 * SECOND_US),
                 clock_rate_permille=self._rng.choice(RATES_FOR_EXPIRY),
-                rng=self._fork(),
+                rng=fork(self._rng),
             )
 
         return ProgramCluster(
             self._subject.nodes,
-            rng=self._fork(),
+            rng=fork(self._rng),
             settings=self._draw_settings(),
             network=draw_network_faults(self._rng),
             handshakes=True,
@@ -218,14 +166,21 @@ class ClassWorld:
         )
         return replace(drawn, node=node)
 
+    # ------------------------------------------------------------------ while faults happen
+
+    def _begin(self) -> None:
+        servers = self._servers
+        for server in servers:
+            self._install(server, self._subject.releases[0])
+            server.start()
+        if len(self._subject.releases) > 1:
+            self._plan_upgrades(self._rng.sample(servers, len(servers)))
+        self._operator.start()
+        self._faults.start(until=self._faults_us)
+
     def _install(self, server: ProgramServer, release: ProgramRelease) -> None:
         self._clients[server.id] = clients = [
-            ProgramClient(
-                function,
-                number,
-                rng=self._fork(),
-                report=self.inspector.report,
-            )
+            ProgramClient(function, number, rng=fork(self._rng), report=self.inspector.report)
             for number, function in enumerate(release.clients, 1)
             if (number - 1) % self._subject.nodes + 1 == server.id
         ]
@@ -236,21 +191,21 @@ class ClassWorld:
                 clients,
                 self.calls,
                 self.inspector,
-                self._fork(),
+                fork(self._rng),
             )
         )
 
     def _plan_upgrades(self, servers: list[ProgramServer]) -> None:
         steps = len(self.inspector.steps) + self._rng.randint(*_STEPS_BETWEEN_UPGRADES)
-        self._scheduler.after(_POLL_US, partial(self._upgrade_when_due, servers, steps))
+        self._scheduler.after(_UPGRADE_POLL_US, partial(self._upgrade_when_due, servers, steps))
 
     def _upgrade_when_due(self, servers: list[ProgramServer], steps: int) -> None:
         """Upgrades the first server after this many steps, or when the faults have ended.
 
         The first step is the declaration of the old version, which always comes before.
         """
-        if len(self.inspector.steps) < (steps if self.now < self._duration_us else 1):
-            self._scheduler.after(_POLL_US, partial(self._upgrade_when_due, servers, steps))
+        if len(self.inspector.steps) < (steps if self._has_faults else 1):
+            self._scheduler.after(_UPGRADE_POLL_US, partial(self._upgrade_when_due, servers, steps))
             return
         (server, *others), release = servers, self._subject.releases[-1]
         self.recorder.mark(f"operator: installs version {release.cls.version}", [server.id], None)
@@ -259,7 +214,7 @@ class ClassWorld:
             self._plan_upgrades(others)
 
     @contextlib.contextmanager
-    def _own_surroundings(self) -> Iterator[None]:
+    def _own_random_and_log(self) -> Iterator[None]:
         """Seeds the module `random` for the clients, and takes over the log of the nodes."""
 
         def take_line(record: logging.LogRecord) -> bool:
@@ -280,8 +235,7 @@ class ClassWorld:
 
     # ------------------------------------------------------------------ after each event
 
-    def _after_event(self) -> None:
-        self.recorder.after_event()
+    def _check_event(self) -> None:
         for server in self._cluster.in_use:
             if server.has_acted:
                 self._collect_entries(server)
@@ -301,19 +255,30 @@ class ClassWorld:
 
     # ------------------------------------------------------------------ after the faults
 
-    def _wait_for(self, describe_problem: Callable[[], str], within_us: int) -> None:
-        """Runs until there is no problem.
+    def _recover(self) -> None:
+        self._faults.heal()
+        self._wait_for(self._describe_damage)
+        self._operator.stop()
+        self._run_for(_CALM_US)
+        for client in self._all_clients():
+            client.repeats = False
+        self._wait_for(partial(self._describe_open_call, self.now))
+        self._wait_for(self._describe_unfinished_work, self._subject.settle_seconds * SECOND_US)
+        for server in self._servers:
+            for loop in server.loops:
+                loop.report_unnoticed_errors()
+            server.end_clients()
+        self._after_event()
+        self._wait_for(self._describe_lag)
+        self._cluster.compare_states(self._cluster.in_use)
+        self.calls.check()
 
-        Raises:
-            MistakeError: there still is one after `within_us`.
-        """
-        deadline = self.now + within_us
-        while problem := describe_problem():
-            if self.now >= deadline:
-                calm_s = (self.now - self._duration_us) // SECOND_US
-                raise MistakeError(f"{calm_s} s after the faults have ended, {problem}")
-            self._scheduler.run_until(self.now + _POLL_US, self._after_event)
-            self._faults.restart_all()
+    def _timeout_error(self, problem: str, _waited_us: int) -> MistakeError:
+        calm_s = (self.now - self._faults_us) // SECOND_US
+        return MistakeError(f"{calm_s} s after the faults have ended, {problem}")
+
+    def _after_poll(self) -> None:
+        self._faults.restart_all()
 
     def _describe_damage(self) -> str:
         """Returns which server does not take part yet, or lacks the latest version."""
@@ -323,9 +288,7 @@ class ClassWorld:
         members = self._cluster.invariants.configurations.latest
         for server in servers:
             member = members.member(server.id)
-            has_its_data = member is not None and (
-                member.data_id == server.disk.data_id or (server.founders and not member.data_id)
-            )
+            has_its_data = member is not None and server.has_data_of(member.data_id)
             if not (has_its_data and members.is_voter(server.id)):
                 return f"node {server.id} has not rejoined"
             assert server.node is not None

@@ -32,25 +32,28 @@ from quorate.testing.simulator.machines.network import (
 from quorate.testing.simulator.machines.scheduler import Scheduler, Trace
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.server_disk import AppliedState
-from quorate.testing.simulator.settings import HEALTHY, PERFECT, NetworkFaults, ServerSettings
+from quorate.testing.simulator.settings import HEALTHY, PERFECT, NetworkFaults, ServerSettings, fork
 from quorate.testing.simulator.violations import LivenessError
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
+
+SECOND_US = 1_000_000
+_WAIT_US = 5 * SECOND_US
+"""How long a wait may take by default."""
+_POLL_US = 1_000
+
+
+def address_of(node: int) -> str:
+    """Returns the address at which clients reach a server."""
+    return f"server:{node}"
 
 
 class SentCommand(msgspec.Struct, eq=False):
-    """A command and its reply. Times are virtual microseconds.
-
-    Attributes:
-        arguments: the name and arguments of the command.
-        begun: when it was sent.
-        ended: when its reply arrived; None until then.
-        reply: valid once `ended` is set.
-    """
+    """A command and its reply. Times are virtual microseconds."""
 
     arguments: tuple[bytes | str | int, ...]
     begun: int
     ended: int | None = None
+    """When its reply arrived. Until then it is None, and `reply` means nothing."""
     reply: ReceivedReply = None
 
     @property
@@ -59,11 +62,11 @@ class SentCommand(msgspec.Struct, eq=False):
 
 
 class ManualClient:
-    """A plain connection to one server; it never connects again."""
+    """A plain connection on which a test sends commands by hand; it never connects again."""
 
     def __init__(self, scheduler: Scheduler, dial: Callable[[StreamClient], ClientStream]) -> None:
         self._scheduler = scheduler
-        self._parser = ReplyParser(ReplyLimits())
+        self._parser = ReplyParser()
         self._unanswered: deque[SentCommand] = deque()
         self._stream = dial(self)
 
@@ -86,35 +89,15 @@ class ManualClient:
             command.ended, command.reply = self._scheduler.now, reply
 
 
-SECOND_US = 1_000_000
-_WAIT_US = 5 * SECOND_US
-"""How long a wait may take by default."""
-_POLL_US = 1_000
-
-
-def address_of(node: int) -> str:
-    """Returns the address at which clients reach a server."""
-    return f"server:{node}"
-
-
 class SimulatedCluster:
     """Servers with the ids 1 to `size`, the network between them, and virtual time.
 
     Args:
         size: the number of founders. None of them runs yet.
         rng: decides everything that is random; a fixed seed by default.
-        settings: the settings that all servers share.
-        network: how unreliable the network is at first.
         handshakes: servers exchange hellos and refuse each other, as in production. Changes of the
             members need that.
         draw_hardware: returns the clock and the speed of a new server; an exact clock by default.
-        watcher: observes each message between servers.
-
-    Attributes:
-        servers: all servers, by id.
-        in_use: the servers that the invariants cover. At first these are the founders; the caller
-            appends each further server when it starts it.
-        trace: the fingerprint of everything that was sent.
     """
 
     server_class: ClassVar[type[SimulatedServer]] = SimulatedServer
@@ -142,6 +125,8 @@ class SimulatedCluster:
         for member in founders:
             self.servers[member.id] = self._new_server(member, founders)
         self.in_use = list(self.servers.values())
+        """The servers that the invariants cover. At first these are the founders; the caller
+        appends each further server when it starts it."""
         self.invariants = Invariants(self.in_use)
 
     def add(self, node: int) -> SimulatedServer:
@@ -160,7 +145,7 @@ class SimulatedCluster:
         return Member(node, client_address=address_of(node))
 
     def _exact_hardware(self, _node: NodeId) -> Hardware:
-        return Hardware(clock_start_us=SECOND_US, rng=random.Random(self.rng.getrandbits(64)))
+        return Hardware(clock_start_us=SECOND_US, rng=fork(self.rng))
 
     def _new_network(self, faults: NetworkFaults, watcher: Watcher | None) -> Network:
         return Network(self.scheduler, self.rng, faults, self.trace, watcher)
@@ -279,7 +264,6 @@ class SimulatedCluster:
     # ------------------------------------------------------------------ clients
 
     def dial(self, address: str, client: StreamClient) -> ClientStream:
-        """Connects a client to the server at an address."""
         return ClientStream(self.scheduler, self.network, self.server_at(address), client)
 
     def client(self, server: SimulatedServer) -> ManualClient:

@@ -19,21 +19,22 @@ from functools import partial
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
 from quorate.testing.simulator.machines.network import Link, links_between
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
+from quorate.testing.simulator.run_loop import RunLoop
 from quorate.testing.simulator.settings import (
     PERFECT,
     RunOptions,
     draw_network_faults,
     draw_server_settings,
+    fork,
 )
 from quorate.testing.simulator.violations import InvariantError, LivenessError
 
 _SIZES = (2, 3, 3, 3, 3, 4, 5, 5)
 _SEEDS_OF_A_RUN = 1_000_000
 _FAULTS_US = 6_000_000
-_HEALING_US = 30_000_000
 _STEP_US = 250_000
 _PATIENCES_US = (300_000, 1_500_000)
 """Shorter than in production, so that several time limits pass while faults happen."""
@@ -46,27 +47,25 @@ def simulate_foundings(seed: int, count: int) -> Counter[str]:
     return Counter({f"foundings: {name}": times for name, times in happened.items()})
 
 
-class FoundingWorld:
-    """The founders of one cluster, and their faults.
+class FoundingWorld(RunLoop):
+    """The founders of one cluster, and their faults."""
 
-    Args:
-        seed: determines everything that happens.
-    """
+    _poll_us = _STEP_US
 
     def __init__(self, seed: int) -> None:
         self._rng = rng = random.Random(f"founding {seed}")
-        network_rng, faults = self._fork(), draw_network_faults(rng)
+        network_rng, faults = fork(rng), draw_network_faults(rng)
         settings = draw_server_settings(rng, RunOptions(seed=seed))
         size = rng.choice(_SIZES)
         rejoining_share, patience_us = rng.choice((0.0, 0.5, 1.0, 1.0)), rng.choice(_PATIENCES_US)
         patiences: dict[NodeId, int | None] = {}
 
         def draw_hardware(node: NodeId) -> Hardware:
-            hardware = Hardware(clock_start_us=rng.randrange(10**9), rng=self._fork())
+            hardware = Hardware(clock_start_us=rng.randrange(10**9), rng=fork(rng))
             patiences[node] = None if rng.random() < rejoining_share else patience_us
             return hardware
 
-        self._cluster = cluster = SimulatedCluster(
+        cluster = SimulatedCluster(
             size,
             rng=network_rng,
             settings=settings,
@@ -74,11 +73,12 @@ class FoundingWorld:
             handshakes=True,
             draw_hardware=draw_hardware,
         )
-        self._scheduler, self._network = cluster.scheduler, cluster.network
+        super().__init__(cluster, _FAULTS_US)
+        self._network = cluster.network
         self._servers = cluster.in_use
         for server in self._servers:
             server.patience_us = patiences[server.id]
-        self._history = OneHistory(self._servers)
+        self._history = _OneHistory(self._servers)
         self._losses_left = rng.choice((0, 1, 1, 1, 2, size, 2 * size))
         self._ambush_share = rng.choice((0.0, 0.2, 0.5))
         self._longest_pause_us = rng.choice((300_000, 1_000_000, 2_000_000))
@@ -96,6 +96,12 @@ class FoundingWorld:
         Raises:
             AssertionError: a promise was broken; the text says which.
         """
+        self._run_phases()
+        self._happened["with --rejoin"] += any(each.patience_us is None for each in self._servers)
+        self._happened["second histories, kept apart"] += self._history.count > 1
+        return self._happened
+
+    def _begin(self) -> None:
         rng, scheduler = self._rng, self._scheduler
         for server in self._servers:
             delay_us = rng.choice((0, 0, 0, self._draw_outage()))
@@ -107,21 +113,8 @@ class FoundingWorld:
                 links_between({server.id}, {rng.choice(self._servers).id} - {server.id})
             )
         self._schedule_fault()
-        scheduler.run_until(_FAULTS_US, self._after_event)
-        self._left_out = []
-        self._heal()
-        self._network.faults = PERFECT
-        for server in self._servers:
-            self._start(server)
-        self._wait_for_leader()
-        self._happened["with --rejoin"] += any(each.patience_us is None for each in self._servers)
-        self._happened["second histories, kept apart"] += self._history.count > 1
-        return self._happened
 
-    def _fork(self) -> random.Random:
-        return random.Random(self._rng.getrandbits(64))
-
-    def _after_event(self) -> None:
+    def _check_event(self) -> None:
         for server in self._servers:
             if server.has_acted:
                 server.has_acted = False
@@ -129,10 +122,6 @@ class FoundingWorld:
                 self._ambush(server)
 
     # ------------------------------------------------------------------ faults
-
-    @property
-    def _has_faults(self) -> bool:
-        return self._scheduler.now < _FAULTS_US
 
     def _draw_outage(self) -> int:
         return 1 + self._rng.randrange(self._longest_outage_us)
@@ -232,22 +221,24 @@ class FoundingWorld:
 
     # ------------------------------------------------------------------ after the faults
 
-    def _wait_for_leader(self) -> None:
-        scheduler = self._scheduler
-        # Entries that are on their way change what the disks allow.
-        scheduler.run_until(scheduler.now + 4 * _STEP_US, self._after_event)
-        deadline = scheduler.now + _HEALING_US
-        while not any(self._has_committed(server) for server in self._servers):
-            if not self._can_elect():
-                self._happened["left for an operator"] += 1
-                return
-            if scheduler.now >= deadline:
-                raise LivenessError("no cluster is founded 30 s after the faults ended")
-            scheduler.run_until(scheduler.now + _STEP_US, self._after_event)
+    def _recover(self) -> None:
+        self._left_out = []
+        self._heal()
+        self._network.faults = PERFECT
+        for server in self._servers:
+            self._start(server)
+        self._run_for(4 * _STEP_US)  # entries that are on their way change what the disks allow
+        self._wait_for(self._describe_problem)
+        self._happened["left for an operator"] += not self._has_committed()
 
-    def _has_committed(self, server: SimulatedServer) -> bool:
-        node = server.node
-        return node is not None and node.raft.is_leader and node.raft.has_committed_in_term
+    def _describe_problem(self) -> str:
+        return "" if self._has_committed() or not self._can_elect() else "no cluster is founded"
+
+    def _timeout_error(self, problem: str, waited_us: int) -> LivenessError:
+        return LivenessError(f"{problem} {waited_us // SECOND_US} s after the faults ended")
+
+    def _has_committed(self) -> bool:
+        return any(leader.raft.has_committed_in_term for leader in self._cluster.leaders)
 
     def _can_elect(self) -> bool:
         """Whether all disks are empty, or a majority has the data or the name of one founding."""
@@ -270,7 +261,7 @@ class FoundingWorld:
         return not holders
 
 
-class OneHistory:
+class _OneHistory:
     """Checks the founders of one cluster, across restarts and lost disks."""
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:

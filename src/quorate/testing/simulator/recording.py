@@ -31,7 +31,11 @@ from quorate.raft.messages import (
     RequestVoteAnswer,
     SnapshotNeeded,
 )
-from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead
+from quorate.testing.simulator.checks.history import (
+    History,
+    RecordedAppend,
+    RecordedOperation,
+)
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.violations import HistoryError
@@ -41,147 +45,100 @@ UNDER_WAY, ARRIVED, LOST, CUT_OFF = "under way", "arrived", "lost", "cut off"
 
 
 class ServerSample(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """The state of a server from some time on.
+    """The state of a server from the time `at` on.
 
     While it is down, all fields but the first four are 0.
-
-    Attributes:
-        at: the time from which this state holds.
-        node: the id of the server.
-        role: `leader`, `candidate`, `pre-candidate`, `follower`, `learner`, `outsider` (not a
-            member by its own configuration) or `down`.
-        why: why it is down.
-        is_paused: whether its process is paused.
-        term: its current term.
-        leader: the leader that it knows; 0 for none.
-        commit_index: as in Raft.
-        last_applied: as in Raft.
-        durable_index: the last entry on its disk.
-        log_start: the entry before the first one in its log.
-        last_index: the last entry in its log.
-        last_term: the term of that entry.
-        snapshot_index: the last entry that its newest snapshot covers.
     """
 
     at: int
     node: int
     role: str
+    """`leader`, `candidate`, `pre-candidate`, `follower`, `learner`, `outsider` (not a member by
+    its own configuration) or `down`."""
     why: str = ""
+    """Why it is down."""
     is_paused: bool = False
     term: int = 0
     leader: int = 0
+    """The leader that it knows; 0 for none."""
     commit_index: int = 0
     last_applied: int = 0
     durable_index: int = 0
     log_start: int = 0
+    """The entry before the first one in its log."""
     last_index: int = 0
     last_term: int = 0
     snapshot_index: int = 0
+    """The last entry that its newest snapshot covers."""
 
 
 class RecordedMessage(msgspec.Struct, array_like=True, kw_only=True):
-    """One copy of a message between servers.
-
-    Attributes:
-        kind: the name of its type; heartbeats and the answers to them have names of their own.
-        sender: the server that sent it.
-        to: the server that it is for.
-        sent: when it was sent.
-        ended: when it arrived, or would have; None if it is under way when the run ends.
-        fate: `arrived`, `lost` when it was sent, `cut off` later, or `under way` at the end.
-        id: the id of the request, also in the answer to it; 0 if it has none.
-        fields: its content as a text.
-        is_twin: whether it is the second copy of a message that is delivered twice.
-    """
+    """One copy of a message between servers."""
 
     kind: str
+    """The name of its type; heartbeats and the answers to them have names of their own."""
     sender: int
     to: int
     sent: int
     ended: int | None = None
+    """When it arrived, or would have; None if it is under way when the run ends."""
     fate: str = UNDER_WAY
+    """`arrived`, `lost` when it was sent, `cut off` later, or `under way` at the end."""
     id: int
+    """The id of the request, also in the answer to it; 0 if it has none."""
     fields: str
+    """Its content as a text."""
     is_twin: bool
+    """Whether it is the second copy of a message that is delivered twice."""
 
 
 class RecordedFault(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A fault, or a command of the operator.
-
-    Attributes:
-        at: when it happened.
-        until: when it ended, or was to end; None if it has no duration.
-        what: the name of the fault or command.
-        nodes: the servers that it concerns; empty if it concerns none in particular.
-    """
+    """A fault, or a command of the operator."""
 
     at: int
     until: int | None
+    """When it ended, or was to end; None if it has no duration."""
     what: str
     nodes: tuple[int, ...]
+    """The servers that it concerns; empty if it concerns none in particular."""
 
 
 class RecordedCall(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """A client's call.
-
-    Attributes:
-        client: the name of the client.
-        connection: the number of the connection, if the client is a plain one.
-        what: the command as a text.
-        begun: when it was sent.
-        ended: when the client got an outcome; None if never.
-        outcome: `acknowledged`, `unknown`, `not executed` or `pending` of an append; `answered` or
-            `not answered` of a read.
-        result: the reply as a text.
-        is_wrong: whether it is one of the calls that contradict each other.
-    """
+    """A client's call."""
 
     client: str
     connection: str
+    """The number of the connection, if the client is a plain one."""
     what: str
+    """The command as a text."""
     begun: int
     ended: int | None
+    """When the client got an outcome; None if never."""
     outcome: str
+    """`acknowledged`, `unknown`, `not executed` or `pending` of an append; `answered` or `not
+    answered` of a read."""
     result: str
     is_wrong: bool
+    """Whether it is one of the calls that contradict each other."""
 
 
 class RecordedFailure(msgspec.Struct, frozen=True, kw_only=True):
-    """The error that ended a run.
-
-    Attributes:
-        kind: the name of the exception.
-        text: its message.
-        at: when it was raised.
-        nodes: the servers that the message names, or else those that had just acted.
-    """
+    """The error that ended a run."""
 
     kind: str
+    """The name of the exception."""
     text: str
     at: int
     nodes: tuple[int, ...]
+    """The servers that the message names, or else those that had just acted."""
 
 
 class Recording(msgspec.Struct, frozen=True, kw_only=True):
-    """One run. All times are virtual microseconds, and all lists are in the order of time.
-
-    In a long run, only the last messages, states and calls are kept.
-
-    Attributes:
-        ended: how long it lasted.
-        nodes: the servers that ever ran.
-        states: the states of these servers.
-        messages: the messages between them.
-        marks: faults, and commands of the operator.
-        calls: the calls of clients.
-        failure: how it failed; None if it passed.
-        messages_since: all messages from this time on are kept.
-        details_since: all states from this time on are kept.
-        calls_since: all calls that began from this time on are kept.
-    """
+    """One run. It has all messages, states and calls from the three times `..._since` on."""
 
     ended: int
     nodes: tuple[int, ...]
+    """The servers that ever ran."""
     states: Sequence[ServerSample]
     messages: Sequence[RecordedMessage]
     marks: Sequence[RecordedFault]
@@ -191,6 +148,8 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
     details_since: int
     calls_since: int
 
+
+# ---------------------------------------------------------------------- the recorder
 
 MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
 """See `RunRecorder`. With these limits, the web page of a recording has about 15 MB."""
@@ -207,7 +166,7 @@ class _ProcessState(NamedTuple):
     is_paused: bool
 
 
-class MessageCopy:
+class _MessageCopy:
     """Records whether a copy of a message arrives."""
 
     def __init__(self, message: RecordedMessage, scheduler: Scheduler) -> None:
@@ -229,7 +188,6 @@ class RunRecorder:
     """Records one run; it is given to the `World`.
 
     Args:
-        max_messages: how many copies of messages are kept.
         max_details: how many states are kept in which only log indices have changed.
         max_calls: how many calls are kept, besides those that contradict each other.
         describe: returns the texts of a call and of its result, if it is no real append or read.
@@ -241,7 +199,7 @@ class RunRecorder:
         max_messages: int = MAX_MESSAGES,
         max_details: int = MAX_DETAILS,
         max_calls: int = MAX_CALLS,
-        describe: Callable[[RecordedAppend | RecordedRead], tuple[str, str]] | None = None,
+        describe: Callable[[RecordedOperation], tuple[str, str]] | None = None,
     ) -> None:
         self._describe = describe or _describe_call
         self._max_messages = max_messages
@@ -268,13 +226,7 @@ class RunRecorder:
     def begin(
         self, scheduler: Scheduler, servers: Iterable[SimulatedServer], history: History
     ) -> None:
-        """Sets what is recorded.
-
-        Args:
-            scheduler: virtual time.
-            servers: all servers that may ever run.
-            history: the calls of the clients.
-        """
+        """Sets what is recorded. `servers` has all that may ever run."""
         self._scheduler = scheduler
         self._servers = servers
         self._history = history
@@ -293,7 +245,7 @@ class RunRecorder:
 
     def sent(
         self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
-    ) -> MessageCopy:
+    ) -> _MessageCopy:
         """See `network.Watcher`."""
         kind = _kind_of(message)
         message_id = 0 if message is None else message.id
@@ -314,7 +266,7 @@ class RunRecorder:
         if len(self._messages) > self._max_messages:
             oldest = self._messages.popleft()
             self._messages_since = oldest.sent + 1
-        return MessageCopy(recorded, self._scheduler)
+        return _MessageCopy(recorded, self._scheduler)
 
     def mark(self, what: str, nodes: Sequence[NodeId], until: int | None) -> None:
         """Records a fault, or a command of the operator; see `RecordedFault`."""
@@ -345,7 +297,6 @@ class RunRecorder:
     # ------------------------------------------------------------------ the recording
 
     def recording(self) -> Recording:
-        """Returns everything recorded so far."""
         operations = self._history.operations
         left_out = max(0, len(operations) - self._max_calls)
         calls = [
@@ -389,10 +340,10 @@ class RunRecorder:
         else:
             self._details_since = oldest.at + 1
 
-    def _is_wrong(self, operation: RecordedAppend | RecordedRead) -> bool:
+    def _is_wrong(self, operation: RecordedOperation) -> bool:
         return any(operation is wrong for wrong in self._wrong)
 
-    def _call(self, operation: RecordedAppend | RecordedRead) -> RecordedCall:
+    def _call(self, operation: RecordedOperation) -> RecordedCall:
         writer = operation.writer
         name = writer.name.decode()
         client, connection = (name, "") if writer.settles else name.rsplit("-", 1)
@@ -445,7 +396,7 @@ def _without_indices(state: ServerSample) -> tuple[object, ...]:
 # ---------------------------------------------------------------------- texts
 
 
-def _describe_call(operation: RecordedAppend | RecordedRead) -> tuple[str, str]:
+def _describe_call(operation: RecordedOperation) -> tuple[str, str]:
     key = operation.key.decode()
     if isinstance(operation, RecordedAppend):
         result = "" if operation.length is None else f"length {operation.length}"

@@ -5,6 +5,7 @@ the same run, so a new draw gets a generator of its own, and no generator's seed
 """
 
 import random
+from typing import Any
 
 import msgspec
 
@@ -26,42 +27,38 @@ _BACKLOGS = 0.5
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of one run, as `quorate swarm` takes them. Equal options give equal runs.
-
-    Attributes:
-        seed: determines everything else.
-        seconds: virtual seconds with faults.
-        churn: an operator changes the members, servers exchange hellos, and disks are lost.
-        upgrade: nodes are upgraded to a later feature level one by one, and keys expire. All
-            servers may be down for a while, and wall clocks lie; no other clock is faulty.
-        users: users, their passwords and their rules change while their clients work.
-        collections: clients share lists, hashes, sets and sorted sets, and `maxmemory` changes.
-        scripts: clients run Lua scripts and functions, some of which reach a limit.
-        queues: clients block, subscribe, consume streams and cache; keys may be evicted.
-        coordination: clients contend for locks, observe elections and follow a change feed.
-        redis_clients: two connections of `quorate.Redis` send pipelines and transactions.
-        slices: commands pause at drawn places, and servers execute them at different speeds.
-        foundings: how many foundings of other clusters follow the run (`foundings`).
-        tempo: faults come this many times less often; clients make longer pauses, and time-outs
-            between servers are longer.
-        without: kinds of faults (`faults.KINDS`) that are left out, and clients that do nothing.
-            Everything that does not depend on them happens as it would with them.
-    """
+    """The options of one run, as `quorate swarm` takes them. Equal options give equal runs."""
 
     seed: int
     seconds: int = 8
+    """Virtual seconds with faults."""
     churn: bool = False
+    """An operator changes the members, servers exchange hellos, and disks are lost."""
     upgrade: bool = False
+    """Nodes are upgraded to a later feature level one by one, and keys expire. All servers may be
+    down for a while, and wall clocks lie; no other clock is faulty."""
     users: bool = False
+    """Users, their passwords and their rules change while their clients work."""
     collections: bool = False
+    """Clients share lists, hashes, sets and sorted sets, and `maxmemory` changes."""
     scripts: bool = False
+    """Clients run Lua scripts and functions, some of which reach a limit."""
     queues: bool = False
+    """Clients block, subscribe, consume streams and cache; keys may be evicted."""
     coordination: bool = False
+    """Clients contend for locks, observe elections and follow a change feed."""
     redis_clients: bool = False
+    """Two connections of `quorate.Redis` send pipelines and transactions."""
     slices: bool = False
+    """Commands pause at drawn places, and servers execute them at different speeds."""
     foundings: int = 0
+    """How many foundings of other clusters follow the run."""
     tempo: int = 1
+    """Faults come this many times less often; clients make longer pauses, and time-outs between
+    servers are longer."""
     without: tuple[str, ...] = ()
+    """Kinds of faults (`faults.schedule.KINDS`) that are left out, and clients that do nothing.
+    Everything that does not depend on them happens as it would with them."""
 
     @property
     def timeout_factor(self) -> int:
@@ -138,120 +135,64 @@ _SLICED = 0.7
 """The share of runs in which commands pause."""
 
 
-def draw_options(  # noqa: PLR0913 - one for each option
+def draw_options(
     seed: int,
     *,
-    seconds: int,
     churn: bool | None = None,
     upgrade: bool | None = None,
-    users: bool = False,
-    collections: bool = False,
-    scripts: bool = False,
-    queues: bool = False,
-    coordination: bool = False,
-    redis_clients: bool = False,
     slices: bool | None = None,
-    foundings: int = 0,
     tempo: int | None = None,
-    without: tuple[str, ...] = (),
+    **others: Any,  # noqa: ANN401 - the other fields of `RunOptions`
 ) -> RunOptions:
-    """Returns the options of a run in a swarm; missing options are drawn from the seed."""
-    rng = random.Random(f"life of {seed}")  # another text would change the run of every seed
+    """Returns the options of a run in a swarm; those that are None are drawn from the seed."""
+    rng = random.Random(f"life of {seed}")
     drawn_churn, drawn_tempo = rng.random() < 0.5, rng.choice((12, 18, 24))
     return RunOptions(
         seed=seed,
-        seconds=seconds,
         churn=drawn_churn if churn is None else churn,
         upgrade=rng.random() < _UPGRADES if upgrade is None else upgrade,
-        users=users,
-        collections=collections,
-        scripts=scripts,
-        queues=queues,
-        coordination=coordination,
-        redis_clients=redis_clients,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
-        foundings=foundings,
         tempo=drawn_tempo if tempo is None else tempo,
-        without=without,
+        **others,
     )
 
 
-class RunReport(msgspec.Struct, frozen=True):
-    """What happened in one run.
-
-    Attributes:
-        seed: the seed of the run.
-        servers: how many servers were ever started.
-        members: how many members the cluster had at the end.
-        changes: how often the members changed.
-        virtual_us: how long it lasted.
-        acknowledged: appends that were acknowledged.
-        unknown: appends whose client does not know the outcome.
-        not_executed: appends that were not executed.
-        reads: reads that were answered.
-        leaders: terms with a leader.
-        committed: entries committed.
-        messages: messages sent between servers.
-        happened: how often each event happened, by name.
-        trace: the checksum of everything that was sent, and when.
-    """
-
-    seed: int
-    servers: int
-    members: int
-    changes: int
-    virtual_us: int
-    acknowledged: int
-    unknown: int
-    not_executed: int
-    reads: int
-    leaders: int
-    committed: int
-    messages: int
-    happened: dict[str, int]
-    trace: int
+# ---------------------------------------------------------------------- settings
 
 
 class NetworkFaults(msgspec.Struct, frozen=True, kw_only=True):
-    """How unreliable the network is.
-
-    Attributes:
-        loss: the probability that a message is lost.
-        duplication: the probability that a message is delivered twice.
-        latency_us: the longest usual latency.
-        stray: the probability that a latency is up to 50 times as long.
-        split: the probability that a stream's data arrives in two pieces.
-    """
+    """How unreliable the network is."""
 
     loss: float
+    """The probability that a message is lost."""
     duplication: float
+    """The probability that a message is delivered twice."""
     latency_us: int
+    """The longest usual latency."""
     stray: float
+    """The probability that a latency is up to 50 times as long."""
     split: float
+    """The probability that a stream's data arrives in two pieces."""
 
 
 PERFECT = NetworkFaults(loss=0.0, duplication=0.0, latency_us=500, stray=0.0, split=0.0)
 
 
 class ServerSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How a simulated server behaves.
-
-    Attributes:
-        node: the settings of its node.
-        sync_us: the longest usual time of a sync.
-        slow_sync: the probability that a sync takes up to 100 times as long.
-        segment_size: the size of a log segment, in bytes.
-        call_pause_us: the longest pause between two attempts to connect to another server.
-        turn_us: the time from an event to the turn of the driver that handles it, with all other
-            events that have arrived by then.
-    """
+    """How a simulated server behaves."""
 
     node: NodeSettings
     sync_us: int
+    """The longest usual time of a sync."""
     slow_sync: float
+    """The probability that a sync takes up to 100 times as long."""
     segment_size: int
+    """The size of a log segment, in bytes."""
     call_pause_us: int = 100_000
+    """The longest pause between two attempts to connect to another server."""
     turn_us: int = 20
+    """The time from an event to the turn of the driver that handles it, with all other events that
+    have arrived by then."""
 
 
 HEALTHY = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=65_536)
@@ -259,22 +200,20 @@ HEALTHY = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segmen
 
 
 class ClientSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """How a simulated client behaves.
-
-    Attributes:
-        reads: the share of reads among its calls.
-        pause_us: the longest pause between two calls.
-        deadlines: the share of a Clerk's calls that have a deadline, within two seconds.
-        pipeline: how many commands of a plain client may be unanswered.
-        clerk: the settings of a Clerk.
-    """
+    """How a simulated client behaves."""
 
     reads: float
+    """The share of reads among its calls."""
     pause_us: int
+    """The longest pause between two calls."""
     deadlines: float
+    """The share of a Clerk's calls that have a deadline, within two seconds."""
     pipeline: int
+    """How many commands of a plain client may be unanswered."""
     clerk: ClerkSettings
 
+
+# ---------------------------------------------------------------------- drawing settings
 
 _EXACT = (1000,)
 _GOOD = (990, 1000, 1010)
@@ -287,6 +226,11 @@ _COORDINATION_SESSIONS = 8
 """One for each Clerk of `--coordination` that writes."""
 _LAG_ELECTION_TIMEOUTS = 4
 """The limit on lag in runs with lagging lines, so that it fits into a run."""
+
+
+def fork(rng: random.Random) -> random.Random:
+    """Returns a generator for one part of a run, so that its draws do not affect other parts."""
+    return random.Random(rng.getrandbits(64))
 
 
 def draw_network_faults(rng: random.Random) -> NetworkFaults:
@@ -305,7 +249,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
     # From generators of their own, so that these draws do not change the others.
     spare_delay_us = random.Random(f"spares of {options.seed}").choice((0, 0, 2_000, 10_000))
     sending_factor = random.Random(f"sending factor of {options.seed}").choice((1, 1, 3, 8))
-    # Few sessions that are protected for long could keep a Clerk waiting beyond `HEALING_US`.
+    # Few sessions that are protected for long could keep a Clerk waiting beyond the healing.
     client_sessions, protected_ms = rng.choice(((2, 200), (10_000, 60_000)))
     client_sessions += _COORDINATION_SESSIONS * options.coordination
     max_raft_state = rng.choice((NEVER, NEVER, 1, 500, 2_000, 5_000, 30_000))

@@ -9,7 +9,6 @@ class HistoryError(AssertionError):
     """What the clients have seen contradicts itself; the text says how.
 
     Args:
-        text: describes the contradiction.
         calls: the clients' calls that contradict each other, or the final value.
     """
 

@@ -5,7 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import click
 
@@ -15,8 +15,8 @@ from quorate.cli.common.terminal import progress
 from quorate.compilation import IS_COMPILED
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.faults.schedule import KINDS
-from quorate.testing.simulator.settings import RunOptions, RunReport, draw_options
-from quorate.testing.simulator.world import is_client_name
+from quorate.testing.simulator.settings import RunOptions, draw_options
+from quorate.testing.simulator.world import RunReport, is_client_name
 from quorate.testing.swarm.page import render
 from quorate.testing.swarm.rare_events import RARE_EVENTS
 from quorate.testing.swarm.runs import RunResult, record, shrink, simulate
@@ -84,25 +84,14 @@ _MAX_SHRUNK = 3
     help="Write a page that shows the run in a browser; of several, the first that fails.",
 )
 @click.pass_context
-def swarm(  # noqa: PLR0913 - one for each option
+def swarm(
     ctx: click.Context,
+    /,
     *,
     seeds: int,
     first_seed: int,
-    seconds: int,
-    churn: bool | None,
-    upgrade: bool | None,
-    users: bool,
-    collections: bool,
-    scripts: bool,
-    queues: bool,
-    coordination: bool,
-    redis_clients: bool,
-    slices: bool | None,
-    foundings: int,
-    tempo: int | None,
-    without: tuple[str, ...],
     page: Path | None,
+    **options: Any,  # noqa: ANN401 - the fields of `RunOptions`
 ) -> None:
     """Runs whole clusters of production code in a simulator, each drawn from one seed.
 
@@ -110,32 +99,14 @@ def swarm(  # noqa: PLR0913 - one for each option
     again. A run that fails is reduced, and the command that replays it is printed.
     """
     begun = time.monotonic()
-    _check_names(without)
-    runs = [
-        draw_options(
-            seed,
-            seconds=seconds,
-            churn=churn,
-            upgrade=upgrade,
-            users=users,
-            collections=collections,
-            scripts=scripts,
-            queues=queues,
-            coordination=coordination,
-            redis_clients=redis_clients,
-            slices=slices,
-            foundings=foundings,
-            tempo=tempo,
-            without=without,
-        )
-        for seed in range(first_seed, first_seed + seeds)
-    ]
+    _check_names(options["without"])
+    runs = [draw_options(seed, **options) for seed in range(first_seed, first_seed + seeds)]
     results = _simulate_all(runs)
-    print_summary(results)
-    print_verdict(results, time.monotonic() - begun)
+    _print_summary(results)
+    _print_verdict(results, time.monotonic() - begun)
     smallest = _shrink([result for result in results if result.failure is not None])
     for result in smallest:
-        print_smallest(result)
+        _print_smallest(result)
     if page is not None:
         _write_page(page, (smallest or results)[0].options)
     if smallest:
@@ -168,7 +139,7 @@ def _simulate_all(runs: Sequence[RunOptions]) -> list[RunResult]:
         for options, result in _on_cores(runs, simulate):
             known[options] = result
             if result.failure is not None:
-                print_failure(result)
+                _print_failure(result)
             advance(f"seed {options.seed}", failed=result.failure is not None)
     return [known[options] for options in runs]
 
@@ -187,6 +158,8 @@ def _on_cores(
     return run_on_all_cores(jobs, work) if len(jobs) > 1 else ((job, work(job)) for job in jobs)
 
 
+# ---------------------------------------------------------------------- what it prints
+
 _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
     ("operations acknowledged", lambda report: report.acknowledged + report.reads),
     ("of these appends", lambda report: report.acknowledged),
@@ -202,7 +175,7 @@ _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
 )
 
 
-def print_summary(results: Sequence[RunResult]) -> None:
+def _print_summary(results: Sequence[RunResult]) -> None:
     """Prints measures of the runs, and how often each fault and each rare event happened."""
     reports = [result.report for result in results if result.report is not None]
     if reports:
@@ -236,7 +209,7 @@ def _print_coverage(title: str, names: Iterable[str], counts: Sequence[dict[str,
         click.echo(f"never: {', '.join(never)}")
 
 
-def print_failure(result: RunResult) -> None:
+def _print_failure(result: RunResult) -> None:
     failure = result.failure
     assert failure is not None
     seconds = failure.at_us / SECOND_US
@@ -244,7 +217,7 @@ def print_failure(result: RunResult) -> None:
     _print_error(result)
 
 
-def print_smallest(result: RunResult) -> None:
+def _print_smallest(result: RunResult) -> None:
     """Prints the failure of a reduced run."""
     click.echo(f"\nreduced as far as possible, seed {result.options.seed} fails with")
     _print_error(result)
@@ -257,7 +230,7 @@ def _print_error(result: RunResult) -> None:
     click.echo(f"    replay it with: {result.options.command}")
 
 
-def print_verdict(results: Sequence[RunResult], wall_s: float) -> None:
+def _print_verdict(results: Sequence[RunResult], wall_s: float) -> None:
     """Prints `PASS` or `FAIL`, and the time that the runs took."""
     failed = sum(result.failure is not None for result in results)
     churn = sum(result.options.churn for result in results)

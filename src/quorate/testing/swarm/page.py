@@ -26,29 +26,17 @@ _FIELDS = {
 
 
 class _RunPage(msgspec.Struct):
-    """The data of the page.
-
-    Attributes:
-        title: names the run.
-        replay: the command that replays it; empty if there is none.
-        fields: the names of the columns of each list in the recording, whose rows are arrays.
-        recording: the recording.
-    """
+    """The data of the page."""
 
     title: str
     replay: str
     fields: dict[str, tuple[str, ...]]
+    """The names of the columns of each list in the recording, whose rows are arrays."""
     recording: Recording
 
 
 def render(recording: Recording, *, title: str, replay: str = "") -> str:
-    """Returns the page as HTML.
-
-    Args:
-        recording: what it shows.
-        title: names the run.
-        replay: the command that replays it.
-    """
+    """Returns the page as HTML. `replay` is the command that replays the run, if there is one."""
     data = msgspec.json.encode(_RunPage(title, replay, _FIELDS, recording)).decode()
     # So that no text in the recording can close the script element that holds it.
     data = data.replace("<", "\\u003c")

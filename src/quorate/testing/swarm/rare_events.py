@@ -49,21 +49,17 @@ from quorate.storage.wal import WriteAheadLog
 
 
 class RareEvent(NamedTuple):
-    """A kind of call that is counted.
-
-    Attributes:
-        name: what happens, as `quorate swarm` prints it.
-        owner: the class or module that has the function.
-        function: the name of the function.
-        before: decides by the arguments whether a call may count.
-        after: decides by the result whether it does.
-    """
+    """A kind of call that is counted."""
 
     name: str
+    """What happens, as `quorate swarm` prints it."""
     owner: object
+    """The class or module that has the function."""
     function: str
     before: Callable[..., object] = lambda *_arguments, **_named: True
+    """Decides by the arguments whether a call may count."""
     after: Callable[[Any], object] = lambda _result: True
+    """Decides by the result whether it does."""
 
 
 def _is_false(result: object) -> bool:

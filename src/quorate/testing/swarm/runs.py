@@ -10,47 +10,36 @@ import msgspec
 
 from quorate.testing.simulator.cluster import SECOND_US
 from quorate.testing.simulator.recording import Recording, RunRecorder
-from quorate.testing.simulator.settings import RunOptions, RunReport
-from quorate.testing.simulator.world import World
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.world import RunReport, World
 from quorate.testing.swarm.rare_events import count_rare_events
 
 
 class RunFailure(msgspec.Struct, frozen=True, kw_only=True):
-    """How a run failed.
-
-    Attributes:
-        kind: the name of the exception.
-        text: its message.
-        where: the file and line that raised it.
-        at_us: when, in virtual microseconds.
-        faults: the kinds of faults that had happened.
-        clients: the names of the clients.
-    """
+    """How a run failed."""
 
     kind: str
+    """The name of the exception."""
     text: str
     where: str
+    """The file and line that raised it."""
     at_us: int
+    """When, in virtual microseconds."""
     faults: tuple[str, ...]
+    """The kinds of faults that had happened."""
     clients: tuple[str, ...]
 
 
 class RunResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one run.
-
-    Attributes:
-        options: the options of the run.
-        report: what happened in it; None if it failed.
-        failure: how it failed; None if it passed.
-        faults: how often each kind of fault happened.
-        rare_events: how often each rare event happened.
-        cpu_s: the processor time that it took, in seconds.
-    """
+    """The result of one run."""
 
     options: RunOptions
     report: RunReport | None
+    """What happened in it; None if it failed."""
     failure: RunFailure | None
+    """How it failed; None if it passed."""
     faults: dict[str, int]
+    """How often each kind of fault happened."""
     rare_events: dict[str, int]
     cpu_s: float
 

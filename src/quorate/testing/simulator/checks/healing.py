@@ -37,9 +37,6 @@ class CatchingUp:
     Args:
         committed: the last of the old entries.
         sync_us: the longest usual time of a sync.
-
-    Attributes:
-        time_us: that time so far.
     """
 
     def __init__(self, committed: int, sync_us: int) -> None:
@@ -50,7 +47,7 @@ class CatchingUp:
         self._observed_at = 0
 
     def observe(self, members: Iterable[SimulatedServer], waited_us: int) -> None:
-        """Adds what their progress since the last call may have taken of the time since then."""
+        """Adds the time that the members' progress explains, at most that since the last call."""
         allowed_us = 0
         for server in members:
             if server.node is not None:
@@ -97,6 +94,8 @@ def _describe_alarm(status: NodeStatus) -> str:
     return ""
 
 
+# ---------------------------------------------------------------------- memory
+
 _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, CodeType, Definition)
 """Types of objects that are not followed: code and the definitions of commands do not grow, and a
 method would lead to the simulator."""
@@ -112,16 +111,7 @@ _OBJECTS_PER_KEY = 3
 
 
 def check_memory(node_id: NodeId, node: Node, *, keys: int) -> None:
-    """Checks that an idle node holds little besides its log, its state and its sessions.
-
-    Args:
-        node_id: names it in the error.
-        node: the node to check.
-        keys: how many keys its table has at most.
-
-    Raises:
-        InvariantError: it holds more.
-    """
+    """Raises `InvariantError` if an idle node with at most `keys` keys holds too many objects."""
     raft, sessions = node.raft, node.state.sessions
     entries = [raft.entry_at(at) for at in range(raft.log_start.index + 1, raft.last_index + 1)]
     changes = [entry.configuration for entry in entries if entry.configuration is not None]

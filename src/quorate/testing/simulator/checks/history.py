@@ -17,44 +17,34 @@ from quorate.testing.simulator.violations import HistoryError
 
 
 class Writer(msgspec.Struct, frozen=True):
-    """A client, or one connection of a client.
-
-    Attributes:
-        name: unique among the writers.
-        is_ordered: its operations take effect in the order in which it began them.
-        settles: if one of its appends has ended as unknown, a later read of its own shows
-            conclusively whether that append took effect (`OutcomeUnknownError`).
-    """
+    """A client, or one connection of a client."""
 
     name: bytes
+    """Unique among the writers."""
     is_ordered: bool = False
+    """Its operations take effect in the order in which it began them."""
     settles: bool = False
+    """If one of its appends has ended as unknown, a later read of its own shows conclusively
+    whether that append took effect (`OutcomeUnknownError`)."""
 
 
 class RecordedAppend(msgspec.Struct, eq=False):
-    """One append, with its outcome. Times are virtual microseconds.
-
-    Attributes:
-        writer: the writer that appends.
-        number: its number among the writer's appends.
-        key: the key that it appends to.
-        begun: when the client sent it.
-        position: how many operations began before it.
-        ended: when the client got an outcome.
-        outcome: `pending`, `acknowledged`, `unknown` or `not executed`.
-        length: the length of the value after it, by the reply.
-        precedes: the first `position` that began after it had ended.
-    """
+    """One append, with its outcome. Times are virtual microseconds."""
 
     writer: Writer
     number: int
+    """Its number among the writer's appends."""
     key: bytes
     begun: int
     position: int
+    """How many operations began before it."""
     ended: int | None = None
     outcome: str = "pending"
+    """`pending`, `acknowledged`, `unknown` or `not executed`."""
     length: int | None = None
+    """The length of the value after it, by the reply."""
     precedes: int | None = None
+    """The first `position` that began after it had ended."""
 
     @property
     def element(self) -> bytes:
@@ -73,11 +63,14 @@ class RecordedRead(msgspec.Struct, eq=False):
     precedes: int | None = None
 
 
+RecordedOperation = RecordedAppend | RecordedRead
+
+
 class History:
     """The appends and reads of all clients."""
 
     def __init__(self) -> None:
-        self._operations: list[RecordedAppend | RecordedRead] = []
+        self._operations: list[RecordedOperation] = []
         self._numbers: dict[bytes, int] = {}
 
     def begin_append(self, writer: Writer, key: bytes, now: int) -> RecordedAppend:
@@ -111,7 +104,7 @@ class History:
         read.value = value
         self._end(read, now)
 
-    def _end(self, operation: RecordedAppend | RecordedRead, now: int) -> None:
+    def _end(self, operation: RecordedOperation, now: int) -> None:
         operation.ended, operation.precedes = now, len(self._operations)
 
     def count(self, outcome: str) -> int:
@@ -126,7 +119,7 @@ class History:
         return sorted({operation.key for operation in self._operations})
 
     @property
-    def operations(self) -> Sequence[RecordedAppend | RecordedRead]:
+    def operations(self) -> Sequence[RecordedOperation]:
         """All appends and reads, in the order in which they began."""
         return self._operations
 
@@ -143,9 +136,7 @@ class History:
                 was reported as not executed, a reply was wrong, a read was stale, or something
                 took effect out of order.
         """
-        of_key: dict[bytes, list[RecordedAppend | RecordedRead]] = {
-            key: [] for key in sorted(values)
-        }
+        of_key: dict[bytes, list[RecordedOperation]] = {key: [] for key in sorted(values)}
         for operation in self._operations:
             of_key[operation.key].append(operation)
         for key, operations in of_key.items():
@@ -161,16 +152,16 @@ class History:
             _check_settled(key, operations, places)
 
 
-class _Place(msgspec.Struct, frozen=True):
-    """The place of an operation in the final value of its key.
+# ---------------------------------------------------------------------- the check
 
-    Attributes:
-        after: the length of the value before it.
-        until: the length of the value after it; of a read, both are the length that it saw.
-    """
+
+class _Place(msgspec.Struct, frozen=True):
+    """The place of an operation in the final value of its key."""
 
     after: int
+    """The length of the value before it."""
     until: int
+    """The length of the value after it; of a read, both are the length that it saw."""
 
 
 _Places = dict[int, _Place]
@@ -198,7 +189,7 @@ def _check_contents(key: bytes, value: bytes, appends: list[RecordedAppend]) -> 
         raise HistoryError(f"{sorted(unexpected)!r} in {key!r} were never appended")
 
 
-def _places(value: bytes, operations: list[RecordedAppend | RecordedRead]) -> _Places:
+def _places(value: bytes, operations: list[RecordedOperation]) -> _Places:
     ends: dict[bytes, int] = {}
     end = 0
     for element in value.split(b";")[:-1]:
@@ -217,7 +208,7 @@ def _places(value: bytes, operations: list[RecordedAppend | RecordedRead]) -> _P
 
 
 def _check_answers(
-    key: bytes, value: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
+    key: bytes, value: bytes, operations: list[RecordedOperation], places: _Places
 ) -> None:
     for position, place in places.items():
         match operations[position]:
@@ -237,9 +228,7 @@ def _check_answers(
                 pass
 
 
-def _check_times(
-    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
-) -> None:
+def _check_times(key: bytes, operations: list[RecordedOperation], places: _Places) -> None:
     """Checks that an operation that ended before another began has an earlier place."""
     ended = sorted(
         (end, position)
@@ -265,9 +254,7 @@ def _check_times(
             )
 
 
-def _check_program_order(
-    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
-) -> None:
+def _check_program_order(key: bytes, operations: list[RecordedOperation], places: _Places) -> None:
     """Checks that the operations of an ordered writer took effect in the order of the program.
 
     An append with an unknown outcome may still take effect after a later read.
@@ -293,9 +280,7 @@ def _check_program_order(
             latest_certain[writer] = position
 
 
-def _check_settled(
-    key: bytes, operations: list[RecordedAppend | RecordedRead], places: _Places
-) -> None:
+def _check_settled(key: bytes, operations: list[RecordedOperation], places: _Places) -> None:
     """Checks that an unknown append never took effect if its writer's later read missed it."""
     unknown: dict[Writer, list[int]] = {}
     for position, place in places.items():
@@ -319,11 +304,11 @@ def _check_settled(
                 pass
 
 
-def _is_certain(operation: RecordedAppend | RecordedRead) -> bool:
+def _is_certain(operation: RecordedOperation) -> bool:
     return isinstance(operation, RecordedRead) or operation.outcome == "acknowledged"
 
 
-def _describe(operation: RecordedAppend | RecordedRead) -> str:
+def _describe(operation: RecordedOperation) -> str:
     match operation:
         case RecordedAppend(element=element):
             return f"the append of {element!r}"
@@ -331,30 +316,31 @@ def _describe(operation: RecordedAppend | RecordedRead) -> str:
             return f"a read by {writer.name!r}"
 
 
+# ---------------------------------------------------------------------- numbered writes
+
 NEVER = 2**63
 """The end of a call that has no reply."""
 
 
 class NumberedWrite(msgspec.Struct, eq=False):
-    """One write. Without a reply it may take effect at any later time, or never.
+    """A write that carries a unique number: a push, a message or an entry of a stream.
 
-    Attributes:
-        number: rises with `begun`.
-        begun: when it was sent.
-        ended: when it was first known to have taken effect.
-        is_refused: whether it is known to have no effect.
+    Without a reply it may take effect at any later time, or never.
     """
 
     number: int
+    """Rises with `begun`."""
     begun: int
     ended: int = NEVER
+    """When it was first known to have taken effect."""
     is_refused: bool = False
+    """Whether it is known to have no effect."""
 
 
 def find_overtaken(
     writes: Iterable[NumberedWrite],
 ) -> tuple[NumberedWrite, NumberedWrite] | None:
-    """Returns a write that had ended before one ahead of it began, and that one; None if none."""
+    """Returns two writes in the wrong order: the first had ended before the second began."""
     latest = None
     for write in writes:
         if latest is not None and write.ended <= latest.begun:

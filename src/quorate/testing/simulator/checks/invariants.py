@@ -32,19 +32,15 @@ _SAMPLED = 32
 
 
 class _Committed(msgspec.Struct, frozen=True):
-    """A committed entry.
-
-    Attributes:
-        term: the term of the entry.
-        time_ms: its cluster time.
-        checksum: covers its data and its members.
-        known_in: the term of the first server that knew that it was committed.
-    """
+    """A committed entry."""
 
     term: int
     time_ms: int
+    """Its cluster time."""
     checksum: int
+    """Covers its data and its members."""
     known_in: int
+    """The term of the first server that knew that it was committed."""
 
 
 class _CheckedState(NamedTuple):
@@ -71,19 +67,15 @@ def _check_no_difference(name: NodeId, node: Node) -> None:
 
 
 class Invariants:
-    """Checks all servers of a cluster, across their restarts.
+    """Checks all servers across their restarts, also those that are added to `servers` later.
 
-    Args:
-        servers: the servers that run; more may be added to the list.
-
-    Attributes:
-        configurations: the committed configurations.
-        log: the committed entries, from the first.
+    Each check raises `InvariantError` if a rule is violated.
     """
 
     def __init__(self, servers: Sequence[SimulatedServer]) -> None:
         self.configurations = CommittedConfigurations(Configuration(servers[0].founders))
         self.log: list[Entry] = []
+        """The committed entries, from the first."""
         self._servers = servers
         self._founders = {server.id: server.disk.data_id for server in servers}
         self._leader_of_term: dict[int, tuple[NodeId, str]] = {}
@@ -104,14 +96,7 @@ class Invariants:
         return len(self._committed)
 
     def check(self) -> bool:
-        """Checks every server that has acted since it was last checked.
-
-        Returns:
-            Whether any server has acted.
-
-        Raises:
-            InvariantError: a rule is violated.
-        """
+        """Checks every server that has acted since its last check; returns whether any has."""
         have_acted = False
         for server in self._servers:
             if not server.has_acted:
@@ -127,11 +112,7 @@ class Invariants:
         return have_acted
 
     def check_state(self, node: NodeId, state: AppliedState) -> None:
-        """Compares a server's state with those of servers that had applied the same entries.
-
-        Raises:
-            InvariantError: another server had another state.
-        """
+        """Compares a server's state with those of servers that had applied the same entries."""
         other, digest = self._states.setdefault(state.last_applied, (node, state.digest))
         if digest != state.digest:
             raise InvariantError(

@@ -24,10 +24,7 @@ class LeaderAmbush:
     Then several logs end in different terms: the situation of Figure 8 of the Raft paper.
 
     Args:
-        servers: the servers that can be hit.
         hits: how many leaders are hit.
-        inject: injects the fault.
-        rng: chooses between the two triggers.
     """
 
     def __init__(
@@ -79,11 +76,7 @@ class SnapshotAmbush:
     """Injects a fault into servers that take, send, receive or restore a snapshot.
 
     Args:
-        scheduler: virtual time.
-        servers: the servers that can be hit.
         hits: how many times a server is hit.
-        inject: injects the fault.
-        rng: chooses the servers and the pauses between the hits.
     """
 
     def __init__(

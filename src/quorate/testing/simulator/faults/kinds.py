@@ -9,11 +9,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.faults.ambushes import Inject, LeaderAmbush, SnapshotAmbush
-from quorate.testing.simulator.machines.network import Link, Network, links_between
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.network import Link, links_between
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.workloads.appends import LARGEST_VALUE_BYTES, Client
+from quorate.testing.simulator.workloads.appends import LARGEST_VALUE_BYTES
+from quorate.testing.simulator.workloads.base import Client
 
 _STARVATION_US = 4_000_000
 """A follower starves for this time, which covers a command timeout, and many election timeouts."""
@@ -33,45 +34,34 @@ class FaultKinds:
     The names of these methods are the names of the kinds, as `quorate swarm --without` takes them.
 
     Args:
-        scheduler: virtual time.
-        network: its links are cut and slowed down.
-        servers: the servers that run; more may be added to the list.
-        clients: the clients whose connections can be broken.
         can_spare: whether the cluster can do without the data of a server.
-        election_timeout_us: the election timeout of the nodes.
         longest_outage_us: the longest usual duration of a fault.
         outage_us: the duration of `end_all_leadership`.
         seed: determines targets and durations, for each kind from a generator of its own. So the
             number of faults of one kind does not affect the other kinds.
-        notify: called for each fault.
-
-    Attributes:
-        ambushes: the ambushes that still wait for their trigger; check them after each event.
-        dark_until: the virtual time at which power returns; no server may start earlier.
     """
 
     def __init__(
         self,
-        scheduler: Scheduler,
-        network: Network,
-        servers: Sequence[SimulatedServer],
+        cluster: SimulatedCluster,
         clients: Sequence[Client],
         *,
         can_spare: Callable[[SimulatedServer], bool],
-        election_timeout_us: int,
         longest_outage_us: int,
         outage_us: int,
         seed: int,
         notify: Notify,
     ) -> None:
         self.ambushes: list[LeaderAmbush | SnapshotAmbush] = []
-        self.dark_until = 0
-        self._scheduler = scheduler
-        self._network = network
-        self._servers = servers
+        """The ambushes that still wait for their trigger; check them after each event."""
+        self.power_returns_at = 0
+        """No server may start before this virtual time."""
+        self._scheduler = cluster.scheduler
+        self._network = cluster.network
+        self._servers = cluster.in_use
         self._clients = clients
         self._can_spare = can_spare
-        self._election_timeout_us = election_timeout_us
+        self._election_timeout_us = cluster.settings.node.raft.election_timeout_us
         self._longest_outage_us = longest_outage_us
         self._outage_us = outage_us
         self._seed = seed
@@ -135,7 +125,7 @@ class FaultKinds:
     def end_all_leadership(self) -> bool:
         """Lets no server lead for a while: all are without power, or cut off from each other."""
         if self._rng.random() < 0.5:
-            self.dark_until = self._scheduler.now + self._outage_us
+            self.power_returns_at = self._scheduler.now + self._outage_us
             return self.lose_power_everywhere()
         links = [(one.id, to.id) for one in self._servers for to in self._servers if one is not to]
         self._report("all cut off", *self._servers, lasts_us=self._outage_us)
@@ -475,7 +465,6 @@ def _damage_snapshot_file(server: SimulatedServer, *, restarts: bool) -> bool:
     """Changes a byte of a server's snapshot.
 
     Args:
-        server: the server to damage.
         restarts: the server is killed, so that it notices the damage when it starts; otherwise
             it notices it when it sends the snapshot.
 

@@ -18,7 +18,7 @@ of each run, at the server that leads then.
 
 import random
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 from typing import NamedTuple
 
@@ -28,15 +28,14 @@ from quorate.node.cluster.admin_requests import request_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import Configuration, NodeId
-from quorate.testing.simulator.checks.invariants import CommittedConfigurations
-from quorate.testing.simulator.cluster import address_of
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
+from quorate.testing.simulator.faults.kinds import Notify
 from quorate.testing.simulator.machines.network import ClientStream, Dial
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.violations import InvariantError
 from quorate.testing.simulator.workloads.client_drivers import Command, deliver_late, draw_delay_us
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
 
 _REPLY_TIMEOUT_US = 300_000
 _GOAL_TIMEOUT_US = 3_000_000
@@ -45,55 +44,43 @@ _Command = tuple[str | int, ...]
 
 
 class _Goal(msgspec.Struct, frozen=True):
-    """A change that the operator wants.
-
-    Attributes:
-        kind: `add`, `add learner`, `remove`, `move` or `transfer`.
-        node: the server that it concerns; None for any.
-        until: when the operator abandons it, in virtual microseconds.
-        host: the new host of the server, for `move`.
-    """
+    """A change that the operator wants."""
 
     kind: str
+    """`add`, `add learner`, `remove`, `move` or `transfer`."""
     node: NodeId | None
+    """The server that it concerns; None for any."""
     until: int
+    """When the operator abandons it, in virtual microseconds."""
     host: str = ""
+    """The new host of the server, for `move`."""
 
 
 class Operator:
-    """Changes the members, one goal after another.
+    """Changes the members, one goal after another. It adds new servers to `cluster.in_use`.
 
     Args:
-        servers: all servers that may ever run.
-        running: the started servers; the operator starts others and adds them here.
-        dial: connects to a server.
-        scheduler: virtual time.
-        rng: draws the goals and the pauses.
         extra_pause_us: see `RunOptions`.
-        notify: called for each change, with the servers that it concerns.
         only_repairs: its only goal is that all servers are voters.
-
-    Attributes:
-        counts: how often each command was accepted or refused.
     """
 
     def __init__(
         self,
-        servers: dict[NodeId, SimulatedServer],
-        running: list[SimulatedServer],
+        cluster: SimulatedCluster,
         *,
         dial: Dial,
-        scheduler: Scheduler,
         rng: random.Random,
         extra_pause_us: int,
-        notify: Callable[[str, Sequence[NodeId], int | None], None],
+        notify: Notify,
         only_repairs: bool = False,
     ) -> None:
         self.counts: Counter[str] = Counter()
-        self._servers = servers
-        self._running = running
+        """How often each command was accepted or refused."""
+        self._servers = cluster.servers
+        self._running = cluster.in_use
+        self._committed = cluster.invariants.configurations
         self._dial = dial
-        self._scheduler = scheduler
+        self._scheduler = cluster.scheduler
         self._rng = rng
         self._notify = notify
         self._only_repairs = only_repairs
@@ -106,7 +93,7 @@ class Operator:
         )
         self._pause_us = extra_pause_us + rng.choice((10_000, 100_000, 400_000))
         self._impatience = rng.choice((0.0, 0.3))
-        self._late = LateOrders(dial=dial, scheduler=scheduler, rng=rng, counts=self.counts)
+        self._late = _LateRequests(dial, cluster.scheduler, rng, self.counts)
         self._goal: _Goal | None = None
         self._is_sent = False
         self._hosts = 0
@@ -123,7 +110,7 @@ class Operator:
         return self._is_done and self._late.is_idle
 
     @property
-    def is_calm(self) -> bool:
+    def _is_calm(self) -> bool:
         """Whether none of its commands is under way or waits to be executed."""
         is_busy = self._connection is not None and self._connection.is_command_sent
         is_busy = is_busy or self._late.may_act(self._newest)
@@ -178,13 +165,12 @@ class Operator:
         return self._repair(status) or self._advance(status)
 
     def encode(self, command: _Command, status: NodeStatus, address: str) -> bytes | None:
-        """Returns the order for the leader with this status; None if the network holds it back."""
+        """Returns the request for this leader; None if the network holds it back."""
         member = next((m for m in status.members if command[:2] == ("REMOVE", m.id)), None)
-        order = ("QUORATE.MEMBER", *command, *request_conditions(status, member))
-        return None if self._late.hold_back(order, status, address) else encode_command(*order)
+        request = ("QUORATE.MEMBER", *command, *request_conditions(status, member))
+        return None if self._late.hold_back(request, status, address) else encode_command(*request)
 
     def replied(self, command: _Command, reply: object) -> None:
-        """Handles the reply to a command."""
         if isinstance(reply, ErrorReply):
             self.counts[f"refused: {reply.code}"] += 1
             if reply.code == "ERR":
@@ -210,11 +196,7 @@ class Operator:
         return self._remove(lost)
 
     def _has_its_data(self, member: MemberStatus) -> bool:
-        """Whether a server still has the data directory by which the cluster knows it."""
-        server = self._servers[NodeId(member.id)]
-        if not member.data_id:
-            return bool(server.founders)
-        return member.data_id == server.disk.data_id
+        return self._servers[NodeId(member.id)].has_data_of(member.data_id)
 
     def _advance(self, status: NodeStatus) -> _Command | None:
         """Returns the next command towards the goal; draws a goal if there is none."""
@@ -315,6 +297,40 @@ class Operator:
         self._retired.add(member.data_id or f"data-{member.id}")
         return ("REMOVE", member.id)
 
+    # ------------------------------------------------------------------ which data may be lost
+
+    def can_spare(self, server: SimulatedServer) -> bool:
+        """Whether the cluster can do without the data of a server."""
+        if server.lacks_its_snapshot:
+            return False
+        if not self._is_calm:
+            return False  # a change under way may make a configuration that is not known here yet
+        return all(self._survives_loss(server, each) for each in self._possible_configurations())
+
+    def _survives_loss(self, lost: SimulatedServer, configuration: Configuration) -> bool:
+        voters = [server for server in self._running if configuration.is_voter(server.id)]
+        if any(server.lacks_its_snapshot or self._has_lost_data(server) for server in voters):
+            return False
+        return lost not in voters or len(voters) - 1 > len(configuration.voters) // 2
+
+    def _has_lost_data(self, server: SimulatedServer) -> bool:
+        member = self._committed.latest.member(server.id)
+        return member is not None and not server.has_data_of(member.data_id)
+
+    def _possible_configurations(self) -> Iterator[Configuration]:
+        """Yields all configurations that may be in force, also after a restart or a promotion."""
+        for configuration in (self._committed.latest, *self._uncommitted_configurations()):
+            yield configuration
+            for node in configuration.promoting:
+                yield configuration.with_voter(node)
+
+    def _uncommitted_configurations(self) -> Iterator[Configuration]:
+        index = self._committed.latest_index
+        for server in self._running:
+            yield from server.disk.record.configurations_after(index)
+            if server.node is not None and server.node.raft.membership.index > index:
+                yield server.node.raft.configuration
+
 
 class _Connection:
     """A connection on which the operator asks for the status, and sends at most one command."""
@@ -324,7 +340,7 @@ class _Connection:
         self._operator = operator
         self._address = address
         self._command: _Command = ()
-        self._parser = ReplyParser(ReplyLimits())
+        self._parser = ReplyParser()
         self.stream: ClientStream = dial(address, self)
 
     def connected(self) -> None:
@@ -339,25 +355,27 @@ class _Connection:
             elif isinstance(reply, bytes):
                 status = msgspec.json.decode(reply, type=NodeStatus)
                 command = self._operator.next_command(status)
-                order = self._operator.encode(command, status, self._address) if command else None
-                if command is None or order is None:
+                request = self._operator.encode(command, status, self._address) if command else None
+                if command is None or request is None:
                     self.stream.close()
                     return
                 self.is_command_sent, self._command = True, command
-                self.stream.send_to_server(order)
+                self.stream.send_to_server(request)
 
     def connection_lost(self) -> None:
         self._operator.connection_lost(self)
 
 
+# ---------------------------------------------------------------------- late requests
+
 _SHARES = (0.0, 0.1, 0.3)
-"""The share of orders that are held back; each run draws one of these."""
+"""The share of requests that are held back; each run draws one of these."""
 _MAX_COPIES = 32
 
 
-class _Order(NamedTuple):
+class _HeldRequest(NamedTuple):
     command: Command
-    given_in: tuple[int, int]
+    made_in: tuple[int, int]
 
 
 def state_of(status: NodeStatus) -> tuple[int, int]:
@@ -365,31 +383,31 @@ def state_of(status: NodeStatus) -> tuple[int, int]:
     return status.term, status.configuration_index
 
 
-class LateOrders:
-    """The orders that are held back. `counts` records how many were executed or refused."""
+class _LateRequests:
+    """The requests that are held back. `counts` records how many were executed or refused."""
 
     def __init__(
-        self, *, dial: Dial, scheduler: Scheduler, rng: random.Random, counts: Counter[str]
+        self, dial: Dial, scheduler: Scheduler, rng: random.Random, counts: Counter[str]
     ) -> None:
         self._dial = dial
         self._scheduler = scheduler
         self._rng = rng
         self._counts = counts
         self._share = rng.choice(_SHARES)
-        self._under_way: list[_Order] = []
-        self._copies: deque[_Order] = deque(maxlen=_MAX_COPIES)
+        self._under_way: list[_HeldRequest] = []
+        self._copies: deque[_HeldRequest] = deque(maxlen=_MAX_COPIES)
 
     def may_act(self, state: tuple[int, int]) -> bool:
-        """Whether an order is under way that was given in this state of the cluster."""
-        return any(order.given_in == state for order in self._under_way)
+        """Whether a request is under way that was made in this state of the cluster."""
+        return any(request.made_in == state for request in self._under_way)
 
     @property
     def is_idle(self) -> bool:
         return not self._under_way
 
-    def hold_back(self, order: Command, leader: NodeStatus, address: str) -> bool:
-        """Draws whether an order arrives late; returns True if it is sent from here."""
-        given = _Order(order, state_of(leader))
+    def hold_back(self, request: Command, leader: NodeStatus, address: str) -> bool:
+        """Draws whether a request arrives late; returns True if it is sent from here."""
+        given = _HeldRequest(request, state_of(leader))
         self._copies.append(given)
         if self._rng.random() >= self._share:
             return False
@@ -398,89 +416,34 @@ class LateOrders:
 
     def deliver_copies(self, leader: NodeStatus) -> None:
         """Delivers the copies that are out of date to the leader with this status."""
-        outdated = [copy for copy in self._copies if copy.given_in != state_of(leader)]
+        outdated = [copy for copy in self._copies if copy.made_in != state_of(leader)]
         self._copies.clear()
         if outdated:
             self._deliver(outdated, leader.client_address, delay_us=1)
 
-    def _deliver(self, orders: list[_Order], address: str, delay_us: int) -> None:
-        self._under_way += orders
+    def _deliver(self, requests: list[_HeldRequest], address: str, delay_us: int) -> None:
+        self._under_way += requests
         deliver_late(
-            [("QUORATE.STATUS",), *(order.command for order in orders)],
+            [("QUORATE.STATUS",), *(request.command for request in requests)],
             address,
-            partial(self._judge, orders),
+            partial(self._judge, requests),
             dial=self._dial,
             scheduler=self._scheduler,
             delay_us=delay_us,
         )
 
-    def _judge(self, orders: list[_Order], replies: list[ReceivedReply]) -> None:
-        for order in orders:
-            self._under_way.remove(order)
-        for order, reply in zip(orders, replies[1:], strict=False):
+    def _judge(self, requests: list[_HeldRequest], replies: list[ReceivedReply]) -> None:
+        for request in requests:
+            self._under_way.remove(request)
+        for request, reply in zip(requests, replies[1:], strict=False):
             if isinstance(reply, ErrorReply):
                 self._counts[f"late order refused: {reply.code}"] += 1
             elif isinstance(replies[0], bytes):
                 arrived_in = state_of(msgspec.json.decode(replies[0], type=NodeStatus))
-                if arrived_in != order.given_in:
+                if arrived_in != request.made_in:
+                    text = " ".join(map(str, request.command))
                     raise InvariantError(
-                        f"the late order {' '.join(map(str, order.command))} was executed: it was "
-                        f"given at (term, index of the members) {order.given_in}, and arrived at "
-                        f"{arrived_in}"
+                        f"the late order {text} was executed: it was given at (term, index of the "
+                        f"members) {request.made_in}, and arrived at {arrived_in}"
                     )
                 self._counts["late order still valid"] += 1
-
-
-class Tolerance:
-    """Decides which server may lose its data, in a cluster whose members change.
-
-    Args:
-        servers: all servers that were started.
-        committed: the configurations that were committed.
-        operator: changes the members.
-    """
-
-    def __init__(
-        self,
-        servers: Sequence[SimulatedServer],
-        committed: CommittedConfigurations,
-        operator: Operator,
-    ) -> None:
-        self._servers = servers
-        self._committed = committed
-        self._operator = operator
-
-    def can_spare(self, server: SimulatedServer) -> bool:
-        """Whether the cluster can do without the data of a server."""
-        if server.lacks_its_snapshot:
-            return False
-        if not self._operator.is_calm:
-            return False  # a change under way may make a configuration that is not known here yet
-        return all(self._is_enough(server, possible) for possible in self._possible())
-
-    def _is_enough(self, lost: SimulatedServer, configuration: Configuration) -> bool:
-        voters = [server for server in self._servers if configuration.is_voter(server.id)]
-        if any(server.lacks_its_snapshot or self._has_lost_data(server) for server in voters):
-            return False
-        return lost not in voters or len(voters) - 1 > len(configuration.voters) // 2
-
-    def _has_lost_data(self, server: SimulatedServer) -> bool:
-        """Whether the cluster knows a server by data that it has lost."""
-        member = self._committed.latest.member(server.id)
-        if member is None or not member.data_id:
-            return member is not None and not server.founders
-        return member.data_id != server.disk.data_id
-
-    def _possible(self) -> Iterator[Configuration]:
-        """Yields all configurations that may be in force, also after a restart or a promotion."""
-        for configuration in (self._committed.latest, *self._uncommitted()):
-            yield configuration
-            for node in configuration.promoting:
-                yield configuration.with_voter(node)
-
-    def _uncommitted(self) -> Iterator[Configuration]:
-        index = self._committed.latest_index
-        for server in self._servers:
-            yield from server.disk.record.configurations_after(index)
-            if server.node is not None and server.node.raft.membership.index > index:
-                yield server.node.raft.configuration

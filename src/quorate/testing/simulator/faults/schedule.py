@@ -14,12 +14,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from quorate.raft.configuration import NodeId
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.faults.kinds import FaultKinds, Kind, Notify, name_of
-from quorate.testing.simulator.machines.network import Network, links_between
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.network import links_between
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.settings import PERFECT, RunOptions
-from quorate.testing.simulator.workloads.appends import Client
+from quorate.testing.simulator.settings import PERFECT, RunOptions, fork
+from quorate.testing.simulator.workloads.base import Client
 
 _STALL_US = 3_000_000
 """How long the disks of slow servers stall in `disable`."""
@@ -87,39 +87,26 @@ class Faults:
     """Injects faults until a given time, and then repairs everything.
 
     Args:
-        scheduler: virtual time.
-        network: its links are cut and slowed down.
-        servers: the servers that run; more may be added to the list.
-        clients: the clients whose connections can be broken.
         can_spare: whether the cluster can do without the data of a server.
         loses_disks: whether disks are lost and logs damaged.
-        election_timeout_us: the election timeout of the nodes; faults last about as long.
-        options: determine how often faults happen, and which kinds are left out.
-        rng: decides everything else.
-        notify: called for each fault.
-
-    Attributes:
-        counts: how often each kind has happened.
     """
 
     def __init__(
         self,
-        scheduler: Scheduler,
-        network: Network,
-        servers: Sequence[SimulatedServer],
+        cluster: SimulatedCluster,
         clients: Sequence[Client],
         *,
         can_spare: Callable[[SimulatedServer], bool],
         loses_disks: bool,
-        election_timeout_us: int,
         options: RunOptions,
         rng: random.Random,
         notify: Notify,
     ) -> None:
         self.counts: Counter[str] = Counter()
-        self._scheduler = scheduler
-        self._network = network
-        self._servers = servers
+        """How often each kind has happened."""
+        self._scheduler = cluster.scheduler
+        self._network = cluster.network
+        self._servers = cluster.in_use
         self._options = options
         self._rng = rng
         self._until = 0
@@ -134,18 +121,16 @@ class Faults:
             self._selected += _OF_SNAPSHOTS
         if loses_disks:
             self._selected += _OF_LOST_DISKS
-        longest_pause_us = election_timeout_us * rng.choice((3, 6, 12))
+        # Faults, and the pauses between them, last for some election timeouts.
+        longest_pause_us = cluster.settings.node.raft.election_timeout_us * rng.choice((3, 6, 12))
         self._longest_pause_us = longest_pause_us * options.tempo // options.timeout_factor
         self._longest_outage_us = longest_pause_us * rng.choice((1, 2, 3)) // 2
         self._stops_in_starts = rng.choice((0.0, 0.2))
-        self._restart_rng = random.Random(rng.getrandbits(64))
+        self._restart_rng = fork(rng)
         self._kinds = FaultKinds(
-            scheduler,
-            network,
-            servers,
+            cluster,
             clients,
             can_spare=can_spare,
-            election_timeout_us=election_timeout_us,
             longest_outage_us=self._longest_outage_us,
             outage_us=options.outage_us,
             seed=rng.getrandbits(64),
@@ -206,7 +191,6 @@ class Faults:
         """Makes some servers useless until `heal` is called.
 
         Args:
-            servers: the servers to disable.
             how: `dead`, `cut off`, or `slow`: their disks stall and their links are slow.
         """
         ids = {server.id for server in servers}
@@ -242,8 +226,8 @@ class Faults:
             self.counts[name_of(kind)] += self._kinds.inject(kind)
 
     def _restart(self, server: SimulatedServer) -> None:
-        if self._scheduler.now < self._kinds.dark_until:
-            self._scheduler.at(self._kinds.dark_until, partial(self._restart, server))
+        if self._scheduler.now < self._kinds.power_returns_at:
+            self._scheduler.at(self._kinds.power_returns_at, partial(self._restart, server))
             return
         self._restarting.remove(server.id)
         if server.is_up or server.id in self._disabled:

@@ -9,19 +9,17 @@ In some other runs all clocks are set back together, and the operator corrects t
 """
 
 import random
-from collections.abc import Sequence
 from functools import partial
 
 from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.cluster import address_of
+from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster, address_of
 from quorate.testing.simulator.machines.network import ClientStream, Dial
-from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
 from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
 
 _BEGINS_WITH_LATEST = 0.5
 _BEGINS_WITH_PREVIOUS = 0.2
@@ -37,36 +35,27 @@ class Upgrade:
     """Upgrades the servers of a cluster, raises its level, and lets clocks lie.
 
     Args:
-        servers: all servers that may ever run.
-        running: the servers that run; more may be added to the list.
-        dial: connects to a server.
-        scheduler: virtual time.
         unix_time: the check that has to know how wrong the clocks are.
-        rng: makes all random choices.
-        until: when all servers are upgraded, in virtual microseconds.
-        may_lie: whether clocks may lie. This needs fixed members: a node that is left alone would
-            trust its own clock.
     """
 
     def __init__(
         self,
-        servers: Sequence[SimulatedServer],
-        running: Sequence[SimulatedServer],
-        *,
+        cluster: SimulatedCluster,
         dial: Dial,
-        scheduler: Scheduler,
+        options: RunOptions,
         unix_time: UnixTimeCheck,
         rng: random.Random,
-        until: int,
-        may_lie: bool,
     ) -> None:
-        self._running = running
+        self._running = running = cluster.in_use
         self._dial = dial
-        self._scheduler = scheduler
+        self._scheduler = scheduler = cluster.scheduler
         self._unix_time = unix_time
         self._rng = rng
         self._stream: ClientStream | None = None
-        self._parser = ReplyParser(ReplyLimits())
+        self._parser = ReplyParser()
+        servers = list(cluster.servers.values())
+        upgraded_by = options.seconds * SECOND_US // 4
+        may_lie = not options.churn  # a node that is left alone would trust its own clock
         minority = (len(running) - 1) // 2
         beginning = rng.random()
         begins_with_latest = beginning < _BEGINS_WITH_LATEST
@@ -79,14 +68,14 @@ class Upgrade:
             server.clock.unix_error_ms = rng.randint(-spread_ms, spread_ms)
             server.levels = earlier if server in behind else LEVELS_WITHOUT_DRAFT
             if server in behind:
-                scheduler.at(rng.randrange(1, until), partial(self._upgrade, server))
+                scheduler.at(rng.randrange(1, upgraded_by), partial(self._upgrade, server))
         liars = rng.choice((0, minority, minority + 1)) if may_lie and len(running) > 1 else 0
         self._liars = rng.sample(running, liars)
         self._is_finished = False
         self._set_back_ms = 0
         if may_lie and not liars and not spread_ms:
             self._set_back_ms = rng.choice(_SET_BACK_MS)
-        self._order: tuple[str | int, ...] = ("QUORATE.LEVEL", "RAISE")
+        self._request: tuple[str | int, ...] = ("QUORATE.LEVEL", "RAISE")
         scheduler.after(_PAUSE_US, self._raise_level)
 
     @property
@@ -123,7 +112,7 @@ class Upgrade:
     def _raise_level(self) -> None:
         """Asks one server after the other to raise the level, until that is done."""
         if not self._is_raised:
-            self._send_order()
+            self._send_request()
             self._scheduler.after(_PAUSE_US, self._raise_level)
         elif self._set_back_ms:
             self._set_clocks_back()
@@ -146,16 +135,16 @@ class Upgrade:
     def _correct_unix_time(self) -> None:
         """Repeats the correction throughout the run, so that it also arrives late and twice."""
         if by_ms := self._correction_ms():
-            self._order = ("QUORATE.DATE", "CORRECT", by_ms)
+            self._request = ("QUORATE.DATE", "CORRECT", by_ms)
         if by_ms or self._stream is not None or not self._is_finished:
-            self._send_order()
+            self._send_request()
         self._scheduler.after(_PAUSE_US, self._correct_unix_time)
 
-    def _send_order(self) -> None:
+    def _send_request(self) -> None:
         if self._stream is not None:
             self._stream.close()
         else:
-            self._parser = ReplyParser(ReplyLimits())
+            self._parser = ReplyParser()
             self._stream = self._dial(address_of(self._rng.choice(self._running).id), self)
 
     def _let_clocks_lie(self) -> None:
@@ -168,7 +157,7 @@ class Upgrade:
 
     def connected(self) -> None:
         assert self._stream is not None
-        self._stream.send_to_server(encode_command(*self._order))
+        self._stream.send_to_server(encode_command(*self._request))
 
     def data_received(self, data: bytes) -> None:
         for reply in self._parser.receive(data):

@@ -39,6 +39,8 @@ from quorate.storage.snapshots import (
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.scheduler import ServerClock
 
+# ---------------------------------------------------------------------- jobs
+
 
 class WritePart:
     """Writes a part of the node's own snapshot."""
@@ -108,15 +110,12 @@ class Restore:
     """Restores a state: opens its snapshot, and then reads one section each time that it runs.
 
     Args:
-        snapshot: the snapshot to restore.
         jobs: the queue, to which this job adds itself again until the last section is read.
-
-    Attributes:
-        is_cancelled: a newer snapshot has replaced this one.
     """
 
     def __init__(self, snapshot: SnapshotMetadata, jobs: "deque[DiskJob]") -> None:
         self.is_cancelled = False
+        """A newer snapshot has replaced this one."""
         self._snapshot = snapshot
         self._jobs = jobs
         self._sections: Iterator[bytes] | None = None
@@ -156,6 +155,9 @@ class BackUp:
 DiskJob = WritePart | SendChunk | WriteChunk | Restore | BackUp
 
 
+# ---------------------------------------------------------------------- the driver
+
+
 class ClientSocket(Protocol):
     """The server's end of a client's connection."""
 
@@ -171,20 +173,7 @@ class ClientSocket(Protocol):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MemoryDriver:
-    """Drives one node, from the start of its process to the end.
-
-    Args:
-        node: the node.
-        store: its open store.
-        clock: the clock of its server.
-        transmit: sends a message to another server.
-
-    Attributes:
-        sockets: the clients' sockets, by connection id.
-        write: the log write that is not durable yet, if any.
-        jobs: the queue of jobs on snapshots and backups.
-        alarm: when `wake` has to be called, by the server's clock; 0 for never.
-    """
+    """Drives one node, from the start of its process to the end."""
 
     def __init__(
         self, node: Node, store: Store, clock: ServerClock, transmit: Callable[[Envelope], None]
@@ -192,9 +181,12 @@ class MemoryDriver:
         self.node = node
         self.store = store
         self.sockets: dict[int, ClientSocket] = {}
+        """The clients' sockets, by connection id."""
         self.write: LogWrite | None = None
+        """The log write that is not durable yet, if any."""
         self.jobs: deque[DiskJob] = deque()
         self.alarm = 0
+        """When `wake` has to be called, by the server's clock; 0 for never."""
         self._clock = clock
         self._transmit = transmit
         self._backups = BackupJobs(store)

@@ -100,16 +100,13 @@ class _DurableLog:
 
 
 class DurableRecord:
-    """The synced writes and the snapshots on one disk of a server.
-
-    Attributes:
-        overwritten: how many synced entries were replaced by others, or by a snapshot.
-        snapshot: the newest durable snapshot.
-    """
+    """The synced writes and the snapshots on one disk of a server."""
 
     def __init__(self, node: NodeId) -> None:
         self.overwritten = 0
+        """How many synced entries were replaced by others, or by a snapshot."""
         self.snapshot: SnapshotMetadata | None = None
+        """The newest durable snapshot."""
         self._node = node
         self._log = _DurableLog()
         self._unsynced: LogWrite | None = None

@@ -46,30 +46,11 @@ class Watcher(Protocol):
     def sent(
         self, sender: NodeId, to: NodeId, message: PeerMessage | None, *, is_twin: bool = False
     ) -> Copy:
-        """Called when a copy is sent.
-
-        Args:
-            sender: the server that sends it.
-            to: the server that it is for.
-            message: what is sent; None stands for a hello.
-            is_twin: it is the second copy of the message before.
-        """
+        """Called for each copy. None stands for a hello; a twin repeats the message before it."""
 
 
 class Network:
-    """Delivers messages between servers, and determines how clients' streams behave.
-
-    Args:
-        scheduler: virtual time.
-        rng: decides everything that is random.
-        faults: how unreliable the network is at first.
-        trace: records everything that is sent.
-        watcher: observes each message.
-
-    Attributes:
-        faults: how unreliable it is now.
-        sent: how many messages between servers were sent.
-    """
+    """Delivers messages between servers, and determines how clients' streams behave."""
 
     def __init__(
         self,
@@ -80,7 +61,9 @@ class Network:
         watcher: Watcher | None = None,
     ) -> None:
         self.faults = faults
+        """May be replaced at any time."""
         self.sent = 0
+        """How many messages between servers were sent."""
         self._scheduler = scheduler
         self._rng = rng
         self._trace = trace
@@ -217,7 +200,6 @@ class Network:
             self._delays.pop(link, None)
 
     def limit_speed(self, links: Iterable[Link], bytes_per_s: int) -> None:
-        """Limits the speed of some links."""
         self._speeds.update(dict.fromkeys(links, bytes_per_s))
 
     def end_limit(self, links: Iterable[Link]) -> None:
@@ -262,6 +244,9 @@ def links_between(side: set[NodeId], other: set[NodeId]) -> list[Link]:
     return pairs + [(another, one) for one, another in pairs]
 
 
+# ---------------------------------------------------------------------- clients' connections
+
+
 class StreamServer(Protocol):
     """The server's end of a stream."""
 
@@ -293,24 +278,15 @@ Dial = Callable[[str, StreamClient], "ClientStream"]
 
 
 class ClientStream:
-    """One connection. Data arrives in order, each piece after a latency of its own.
-
-    Args:
-        scheduler: virtual time.
-        network: determines latencies, and how data is split.
-        server: the end that is called.
-        client: the end that calls.
-
-    Attributes:
-        arrived_bytes: how many of the client's bytes have reached the server.
-        tap: gets the bytes that the server sends, also those that will never arrive.
-    """
+    """One connection. Data arrives in order, each piece after a latency of its own."""
 
     def __init__(
         self, scheduler: Scheduler, network: Network, server: StreamServer, client: StreamClient
     ) -> None:
         self.arrived_bytes = 0
+        """How many of the client's bytes have reached the server."""
         self.tap: Callable[[bytes], None] | None = None
+        """Gets the bytes that the server sends, also those that will never arrive."""
         self._scheduler = scheduler
         self._network = network
         self._server = server

@@ -50,12 +50,7 @@ _REVIEW_EVERY_US = 250_000
 
 
 class LinksOwner(Protocol):
-    """The server, as its links see it.
-
-    Attributes:
-        clock: its clock.
-        happened: counts what happens, by name.
-    """
+    """The server, as its links see it."""
 
     clock: ServerClock
     happened: Counter[str]
@@ -71,22 +66,17 @@ class LinksOwner(Protocol):
 
 
 class _SimulatedLink:
-    """One connection, opened by one process to another.
-
-    Attributes:
-        caller: the process that opened it.
-        called: the other one.
-        hello: the caller's hello, as it was sent.
-        is_judged: the called process has received the hello.
-        is_over: the link has ended, which its ends may not have noticed yet.
-    """
+    """One connection, opened by one process to another."""
 
     def __init__(self, caller: "SimulatedLinks", called: "SimulatedLinks", hello: Hello) -> None:
         self.hello = hello
+        """The caller's hello, as it was sent."""
         self.caller = caller
         self.called = called
         self.is_judged = False
+        """The called process has received the hello."""
         self.is_over = False
+        """The link has ended, which its ends may not have noticed yet."""
 
     def other_end(self, end: "SimulatedLinks") -> "SimulatedLinks":
         return self.called if end is self.caller else self.caller
@@ -105,14 +95,8 @@ class SimulatedLinks:
 
     Args:
         hello: the hello of its server; `to` and `member_since` are filled in.
-        node: the node that the process runs.
-        owner: the server.
-        store: remembers the data directories of other servers.
-        network: carries hellos, refusals and messages.
         draw_pause: draws the wait before the next attempt to connect, in virtual microseconds.
         peer: returns the links of another server's present process, if it runs.
-        process: the process.
-        schedule_turn: schedules a turn of the driver.
     """
 
     def __init__(
@@ -165,7 +149,6 @@ class SimulatedLinks:
             self.do_after(_REVIEW_EVERY_US, partial(self._review_founding, waits_until))
 
     def listens_to(self, peer: NodeId) -> bool:
-        """See `PeerAdmission`."""
         return self._admission.listens_to(peer)
 
     def end(self) -> None:
@@ -195,7 +178,6 @@ class SimulatedLinks:
         self._carry_out_decisions()
 
     def break_with(self, peer: NodeId) -> None:
-        """Breaks the links with another server."""
         for link in (self._admission.outgoing(peer), self._admission.incoming(peer)):
             if link is not None:
                 link.close()
@@ -292,7 +274,6 @@ class SimulatedLinks:
     # ------------------------------------------------------------------ what arrives
 
     def hello_arrived(self, link: _SimulatedLink, theirs: bytes) -> None:
-        """Handles the hello of the other end."""
         self._do(partial(self._take_hello, link, decode_hello(theirs)))
 
     def _take_hello(self, link: _SimulatedLink, theirs: Hello) -> None:
@@ -331,7 +312,6 @@ class SimulatedLinks:
             self._carry_out_decisions()
 
     def message_arrived(self, link: _SimulatedLink, message: PeerMessage) -> None:
-        """Handles a message from the other end."""
         self._do(partial(self._take_message, link, message))
 
     def _take_message(self, link: _SimulatedLink, message: PeerMessage) -> None:
@@ -340,7 +320,6 @@ class SimulatedLinks:
             self._owner.received(sender, message)
 
     def link_lost(self, link: _SimulatedLink) -> None:
-        """Handles the end of a link."""
         self._links.pop(link, None)
         peer = link.called.me
         if self._attempts.get(peer) is link:

@@ -23,12 +23,8 @@ class Process:
     """Runs actions until `end`; while it is paused, they wait.
 
     Args:
-        scheduler: virtual time.
         before_each: called before each action.
         on_failure: called when an action has failed in a way that ends the process.
-
-    Attributes:
-        is_over: whether it has ended.
     """
 
     def __init__(
@@ -105,13 +101,7 @@ class Timers(Protocol):
 
 
 class ClientProcess:
-    """Runs the timers and the connections of a client. All times are those of its own clock.
-
-    Args:
-        scheduler: virtual time.
-        clock: the clock of its machine.
-        dial: connects to a server.
-    """
+    """Runs the timers and the connections of a client. All times are those of its own clock."""
 
     def __init__(self, scheduler: Scheduler, clock: ServerClock, dial: Dial) -> None:
         self._process = Process(scheduler, before_each=lambda: None, on_failure=_raise)

@@ -18,6 +18,8 @@ from typing import Final, Protocol
 from quorate.codec import crc32c
 from quorate.testing.simulator.violations import LivenessError
 
+# ---------------------------------------------------------------------- how time passes
+
 
 class TimeSource(Protocol):
     """Decides how long a wait takes."""
@@ -70,6 +72,8 @@ class RealTime:
         self._worked_ns = time.thread_time_ns()
 
 
+# ---------------------------------------------------------------------- the scheduler
+
 MAX_AT_ONCE: Final = 100_000
 """More actions than this at one time count as an endless loop."""
 
@@ -78,19 +82,14 @@ class Scheduler:
     """Runs actions by time, in microseconds since the start.
 
     Actions that are due at one time run in the order in which they were scheduled.
-
-    Args:
-        time_source: how time passes; virtual by default.
-
-    Attributes:
-        now: the present time. It does not change while an action runs.
-        is_virtual: whether time is virtual, so that a run can be repeated.
     """
 
     def __init__(self, time_source: TimeSource | None = None) -> None:
         self.now = 0
+        """The present time. It does not change while an action runs."""
         self._time_source = time_source or VirtualTime()
         self.is_virtual = isinstance(self._time_source, VirtualTime)
+        """Whether time is virtual, so that a run can be repeated."""
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._at_once = 0
@@ -110,7 +109,6 @@ class Scheduler:
 
         Args:
             time: what `now` is afterwards; in real time it may be a little later.
-            after_each: called after each action.
 
         Raises:
             LivenessError: actions keep running while time stands still.
@@ -153,6 +151,8 @@ class Trace:
             self.checksum = crc32c.extend(self.checksum, b"%d %b" % (self._scheduler.now, data))
 
 
+# ---------------------------------------------------------------------- clocks of servers
+
 FIRST_UNIX_MS: Final = 1_700_000_000_000
 """The true Unix time when a run begins."""
 
@@ -163,18 +163,15 @@ class ServerClock:
     """Converts between virtual time and local time, both in microseconds.
 
     Args:
-        scheduler: virtual time.
         start: the local time now.
         rate_permille: how many local microseconds pass in 1,000 virtual ones.
-
-    Attributes:
-        unix_error_ms: how far the server's wall clock is ahead.
     """
 
     def __init__(
         self, scheduler: Scheduler, *, start: int = 0, rate_permille: int = _PERMILLE
     ) -> None:
         self.unix_error_ms = 0
+        """How far the server's wall clock is ahead."""
         self._scheduler = scheduler
         self._rate_permille = rate_permille
         self._virtual_base = scheduler.now

@@ -50,49 +50,24 @@ _SLICED_TABLE = msgspec.structs.replace(
 
 
 class Hardware(msgspec.Struct, frozen=True, kw_only=True):
-    """What differs between the machines of a cluster.
-
-    Attributes:
-        clock_start_us: what its monotonic clock shows at first.
-        clock_rate_permille: how many microseconds of that clock pass in 1,000 virtual ones.
-        rng: decides everything that is random on it.
-        slices: lets commands pause; without it they do not.
-    """
+    """What differs between the machines of a cluster."""
 
     clock_start_us: int
     clock_rate_permille: int = 1000
+    """How many microseconds of that clock pass in 1,000 virtual ones."""
     rng: random.Random
     slices: DrawnSlices | None = None
+    """Lets commands pause; without it they do not."""
 
 
 class SimulatedServer:
     """One server of a simulated cluster.
 
     Args:
-        member: the id and address of its node.
         founders: the members that the cluster is started with; none if this server joins later.
-        hardware: its clock and its speed.
-        scheduler: virtual time.
-        network: carries its messages.
-        settings: how it behaves.
         servers: all servers of the cluster, by id.
         handshakes: servers exchange hellos and refuse each other, as in production. Without them,
             every server talks to every other, and no data ids are known.
-
-    Attributes:
-        has_acted: whether anything has happened on it since `Invariants` set this to False.
-        disk: its disk, with the record of what the disk must hold.
-        levels: the feature levels that it supports from its next start on.
-        service: what it replicates from its next start on.
-        patience_us: how long it waits for all founders before a majority may found the cluster;
-            None waits for ever, as with `--rejoin`.
-        clock: its own clock.
-        slice_us: how long a slice of a long command takes; 0 if commands are not sliced.
-        node: the running node; None while the server is down.
-        driver: the driver of the running node.
-        failure: the error by which it has stopped itself; None if it has not.
-        why_down: why it is down; empty if it runs, or was never started.
-        happened: how often each event has happened, by name.
     """
 
     def __init__(
@@ -109,18 +84,27 @@ class SimulatedServer:
     ) -> None:
         self.id = member.id
         self.has_acted = False
+        """Whether anything has happened on it since `Invariants` set this to False."""
         self.levels = settings.node.levels
+        """The feature levels that it supports from its next start on."""
         self.service = TABLE if hardware.slices is None else _SLICED_TABLE
+        """What it replicates from its next start on."""
         self.patience_us: int | None = _PATIENCE_US
+        """How long it waits for all founders before a majority may found the cluster; None waits
+        for ever, as with `--rejoin`."""
         self.founders = founders
         self.clock = ServerClock(
             scheduler, start=hardware.clock_start_us, rate_permille=hardware.clock_rate_permille
         )
         self.node: Node | None = None
+        """The running node; None while the server is down."""
         self.driver: MemoryDriver | None = None
         self.failure: str | None = None
+        """The error by which it has stopped itself; None if it has not."""
         self.why_down = ""
+        """Why it is down; empty if it runs, or was never started."""
         self.happened: Counter[str] = Counter()
+        """How often each event has happened, by name."""
         self._member = member
         self._scheduler = scheduler
         self._network = network
@@ -131,6 +115,7 @@ class SimulatedServer:
         self._handshakes = handshakes
         self._slices = hardware.slices
         self.slice_us = 0 if hardware.slices is None else hardware.slices.duration_us
+        """How long a slice of a long command takes; 0 if commands are not sliced."""
         self._states: list[AppliedState] = []
         self._links: SimulatedLinks | None = None
         self._timing: Timing | None = None
@@ -171,6 +156,10 @@ class SimulatedServer:
     def lacks_its_snapshot(self) -> bool:
         """Whether its snapshot is damaged and was not replaced yet."""
         return self.disk.record.lacks_snapshot
+
+    def has_data_of(self, data_id: str) -> bool:
+        """Whether it still has the data directory of a member; a founder's id may be empty."""
+        return data_id == self.disk.data_id if data_id else bool(self.founders)
 
     def take_snapshot_states(self) -> list[AppliedState]:
         """Removes and returns each state whose snapshot has begun, and each restored state."""

@@ -35,20 +35,7 @@ CLUSTER_ID = "simulated"
 
 
 class ServerDisk:
-    """A disk that can be damaged, and be replaced by an empty one.
-
-    Args:
-        node: the id of the server.
-        founders: the members that the cluster is started with; none if the server joins later.
-        scheduler: virtual time.
-        rng: decides what is damaged, and how long syncs take.
-        settings: the settings of the server.
-
-    Attributes:
-        files: the files on it.
-        record: what they must hold.
-        data_id: the id of the data directory.
-    """
+    """A disk that can be damaged, and be replaced by an empty one."""
 
     def __init__(
         self,
@@ -188,12 +175,6 @@ class CheckedDriver(MemoryDriver):
     """Raises `InvariantError` if a message promises more than the disk holds.
 
     Args:
-        node: the node.
-        store: its open store.
-        clock: the clock of its server.
-        transmit: sends a message to another server.
-        disk: the disk of the store, with the record of what it must hold.
-        happened: counts events by name.
         may_send_damaged: whether the snapshot of an index that a server sends may be damaged.
         states: collects each state whose snapshot begins, and each restored state.
     """

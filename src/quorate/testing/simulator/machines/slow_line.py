@@ -84,13 +84,8 @@ class SlowLine:
     """A connection on a link of limited speed.
 
     Args:
-        scheduler: virtual time.
-        sender: the id of the sending server, and its listener for the events of the line.
-        receiver: the id and the listener of the receiving server.
         bytes_per_s: the speed from the sender to the receiver; the way back is fast.
         latency_us: added to each packet.
-        is_cut: whether the link to the receiver is cut now.
-        is_cut_back: whether the link back to the sender is cut now.
     """
 
     def __init__(

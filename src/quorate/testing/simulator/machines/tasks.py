@@ -115,11 +115,7 @@ class _Sleep:
 
 
 class Tasks:
-    """All tasks of one run.
-
-    Args:
-        scheduler: provides the time and wakes tasks that sleep.
-    """
+    """All tasks of one run."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.scheduler = scheduler

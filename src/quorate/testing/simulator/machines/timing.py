@@ -41,14 +41,8 @@ class DrawnTiming:
     """Runs each step after a drawn delay.
 
     Args:
-        driver: provides the steps.
-        process: runs the steps.
-        clock: the clock of the server.
-        rng: draws the delays.
-        draw_sync_time: draws how long a sync of the disk takes.
         turn_us: the time from an event to its turn.
         slice_us: how much longer that takes while a command is paused.
-        turn_ended: called after each turn.
     """
 
     def __init__(
@@ -173,16 +167,13 @@ class DrawnTiming:
 
 
 class DrawnSlices:
-    """A `SliceTimer` that ends slices at random. Each server has a speed of its own.
-
-    Attributes:
-        duration_us: the time from one slice of a paused job to the next.
-    """
+    """A `SliceTimer` that ends slices at random. Each server has a speed of its own."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._chance = rng.choice(_SLICE_CHANCES)
         self.duration_us = rng.choice(_SLICE_DURATIONS_US)
+        """The time from one slice of a paused job to the next."""
         self._is_over = False
         self._ended_in_a_row = 0
 

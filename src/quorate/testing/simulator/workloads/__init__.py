@@ -1,1 +1,1 @@
-"""The clients and the operator of a simulated run."""
+"""The clients of a simulated run, by subject, each beside the check of its replies."""

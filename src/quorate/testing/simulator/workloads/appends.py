@@ -1,4 +1,4 @@
-"""Simulated clients: some are Clerks, some are plain connections, like those of any Redis client.
+"""The clients of every run: Clerks, and plain connections like those of any Redis client.
 
 They append unique elements and read, and record every outcome in a `History`. A Clerk runs the
 production core. A plain client has no session and repeats nothing. One more client writes large
@@ -8,73 +8,129 @@ values, whose outcomes are not recorded.
 import random
 from collections import deque
 from functools import partial
-from typing import Protocol
 
 from quorate.client.core.clerk import operations
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.errors import ClerkError, NotExecutedError, OutcomeUnknownError
+from quorate.client.core.settings import ClerkSettings
+from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.checks.history import (
+    History,
+    RecordedAppend,
+    RecordedOperation,
+    RecordedRead,
+    Writer,
+)
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import ClientStream, Dial
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.settings import ClientSettings
+from quorate.testing.simulator.settings import (
+    ClientSettings,
+    RunOptions,
+    draw_client_settings,
+    fork,
+)
+from quorate.testing.simulator.workloads.base import (
+    Client,
+    ClientSetup,
+    ConnectingClient,
+    Workload,
+    value_at,
+)
 from quorate.testing.simulator.workloads.client_drivers import ClerkDriver
-from quorate.wire.resp_client import ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
+from quorate.wire.resp_client import encode_command
 
 LARGEST_VALUE_BYTES = 40_000
 """The longest value in a simulated run."""
-LARGE_VALUE_PAUSE_US = 300_000
+_LARGE_VALUE_PAUSE_US = 300_000
 """The longest pause between two large values, unless another one is given."""
+_LARGE_KEYS = 8
+"""The largest number of keys with large values."""
+
 _KEYS = 3
 _KEYS_LAST_US = 8_000_000
 """After this time clients turn to new keys: ever longer values would make reads ever slower."""
 
 
-class Client(Protocol):
-    """What every client of a simulated cluster can do."""
+class AppendWorkload(Workload):
+    """Clerks, plain clients that use any server, and one reader for each server.
 
-    def start(self) -> None:
-        """Starts the first calls."""
+    The readers notice stale reads: some client always asks a server that was left behind.
+    """
 
-    def stop(self) -> None:
-        """Starts no further calls."""
+    name = "appends"
 
-    def break_connection(self) -> None:
-        """Breaks its connections, if it has any."""
+    def __init__(
+        self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, rng: random.Random
+    ) -> None:
+        super().__init__(cluster, dial, options)
+        self.history = history = History()
+        # With long names the elements are long, so that writes span sectors and can be torn.
+        suffix = rng.choice((b"", b"-" + b"x" * 100))
+        for number, concurrency in enumerate((1, 1, 4)):
+            setup, settings = self.setup(rng=fork(rng)), draw_client_settings(rng, options)
+            self.clients[f"clerk-{number}"] = _ClerkClient(
+                setup, b"clerk-%d%b" % (number, suffix), history, settings, concurrency=concurrency
+            )
+        for number in range(2):
+            settings, setup = draw_client_settings(rng, options), self.setup(rng=fork(rng))
+            name = b"plain-%d%b" % (number, suffix)
+            self.clients[f"plain-{number}"] = PlainClient(setup, name, history, settings)
+        pause_us = 100_000 + options.extra_pause_us
+        reader = ClientSettings(
+            reads=1.0, pause_us=pause_us, deadlines=0.0, pipeline=12, clerk=ClerkSettings()
+        )
+        for number, address in enumerate(cluster.addresses):
+            setup, name = self.setup([address], rng=fork(rng)), b"reader-%d" % number
+            self.clients[f"reader-{number}"] = PlainClient(setup, name, history, reader)
+        max_bytes = rng.choice((0, 3_000, LARGEST_VALUE_BYTES, LARGEST_VALUE_BYTES))
+        large_values = LargeValuesClient(
+            self.setup(rng=fork(rng)),
+            max_bytes=max_bytes,
+            keys=rng.choice((2, _LARGE_KEYS, _LARGE_KEYS)),
+            pause_us=_LARGE_VALUE_PAUSE_US * options.tempo,
+        )
+        if max_bytes:
+            self.clients["large-values"] = large_values
+
+    def build_newcomer(self, rng: random.Random) -> Client:
+        """Returns a Clerk that has no session yet, and only writes."""
+        settings = ClientSettings(
+            reads=0.0, pause_us=1_000, deadlines=0.0, pipeline=1, clerk=ClerkSettings()
+        )
+        return _ClerkClient(self.setup(rng=rng), b"newcomer", self.history, settings, concurrency=1)
+
+    def check(self, node: Node) -> None:
+        self.history.check({key: value_at(node, key) for key in self.history.keys})
 
     @property
-    def is_idle(self) -> bool:
-        """Whether every call has ended."""
+    def memory_in_keys(self) -> int:
+        return len(self.history.keys) + _LARGE_KEYS
 
 
 def random_key(rng: random.Random, now: int) -> bytes:
     return b"key-%d" % (now // _KEYS_LAST_US * _KEYS + rng.randrange(_KEYS))
 
 
-class ClerkClient:
+class _ClerkClient:
     """A Clerk with up to `concurrency` calls at a time."""
 
     def __init__(
         self,
+        setup: ClientSetup,
         name: bytes,
-        *,
-        servers: list[str],
-        dial: Dial,
-        scheduler: Scheduler,
         history: History,
-        rng: random.Random,
         settings: ClientSettings,
+        *,
         concurrency: int,
     ) -> None:
+        servers, dial, self._scheduler, self._rng = setup
         self._writer = Writer(name, is_ordered=concurrency == 1, settles=True)
-        self._scheduler = scheduler
         self._history = history
-        self._rng = rng
         self._settings = settings
         self._concurrency = concurrency
-        core = ClerkCore(servers, rng, settings.clerk)
-        self._driver = ClerkDriver(core, dial=dial, timers=scheduler)
+        core = ClerkCore(servers, self._rng, settings.clerk)
+        self._driver = ClerkDriver(core, dial=dial, timers=self._scheduler)
         self._stopped = False
 
     @property
@@ -107,7 +163,7 @@ class ClerkClient:
             operation = operations.append(key, append.element)
             self._driver.call(operation, deadline, partial(self._ended, append))
 
-    def _ended(self, recorded: RecordedAppend | RecordedRead, result: object) -> None:
+    def _ended(self, recorded: RecordedOperation, result: object) -> None:
         now = self._scheduler.now
         match recorded, result:
             case RecordedAppend() as append, NotExecutedError():
@@ -125,7 +181,7 @@ class ClerkClient:
         self._scheduler.after(self._rng.randrange(1, self._settings.pause_us), self._call)
 
 
-class PlainClient:
+class PlainClient(ConnectingClient):
     """A connection without a session, that sends commands without waiting for replies.
 
     When it breaks, another one follows, perhaps to another server. Each connection is a writer of
@@ -133,48 +189,24 @@ class PlainClient:
     """
 
     def __init__(
-        self,
-        name: bytes,
-        *,
-        servers: list[str],
-        dial: Dial,
-        scheduler: Scheduler,
-        history: History,
-        rng: random.Random,
-        settings: ClientSettings,
+        self, setup: ClientSetup, name: bytes, history: History, settings: ClientSettings
     ) -> None:
+        super().__init__(setup)
         self._name = name
-        self._servers = servers
-        self._dial = dial
-        self._scheduler = scheduler
         self._history = history
-        self._rng = rng
         self._settings = settings
         self._connections = 0
-        self._stream: ClientStream | None = None
         self._writer = Writer(b"")
-        self._parser = ReplyParser(ReplyLimits())
-        self._pending: deque[RecordedAppend | RecordedRead] = deque()
-        self._stopped = False
+        self._pending: deque[RecordedOperation] = deque()
 
     @property
     def is_idle(self) -> bool:
         return not self._pending
 
-    def stop(self) -> None:
-        self._stopped = True
-
-    def break_connection(self) -> None:
-        if self._stream is not None:
-            self._stream.close()
-
-    def start(self) -> None:
-        if self._stopped:
-            return
+    def _connect(self) -> None:
         self._connections += 1
         self._writer = Writer(b"%b-%d" % (self._name, self._connections), is_ordered=True)
-        self._parser = ReplyParser(ReplyLimits())
-        self._stream = self._dial(self._rng.choice(self._servers), self)
+        super()._connect()
 
     def _send_commands(self, stream: ClientStream) -> None:
         """Sends a few commands, and again after a pause, until the connection ends."""
@@ -215,7 +247,7 @@ class PlainClient:
         self._pending.clear()
         self._scheduler.after(self._rng.randrange(1, 10 * self._settings.pause_us), self.start)
 
-    def _ended(self, call: RecordedAppend | RecordedRead, reply: object) -> None:
+    def _ended(self, call: RecordedOperation, reply: object) -> None:
         now = self._scheduler.now
         match call, reply:
             case RecordedAppend(), int(length):
@@ -234,61 +266,36 @@ class PlainClient:
                 raise AssertionError(f"{call} was answered {reply!r}")
 
 
-class LargeValuesClient:
+class LargeValuesClient(ConnectingClient):
     """A plain connection that sets large values, one at a time.
 
     Snapshots then have several sections, and writes are so long that power can fail in the middle
     of one. A lost value shows up when the states of the nodes are compared.
 
     Args:
-        servers: the client addresses of the nodes.
-        dial: connects to a node.
-        scheduler: virtual time.
-        rng: draws the values and the pauses.
         max_bytes: values are shorter than this.
         keys: how many keys it writes to.
-        min_bytes: the length of the shortest value.
-        pause_us: the longest pause between two writes.
     """
 
     def __init__(
         self,
+        setup: ClientSetup,
         *,
-        servers: list[str],
-        dial: Dial,
-        scheduler: Scheduler,
-        rng: random.Random,
         max_bytes: int,
         keys: int,
         min_bytes: int = 1,
-        pause_us: int = LARGE_VALUE_PAUSE_US,
+        pause_us: int = _LARGE_VALUE_PAUSE_US,
     ) -> None:
-        self._servers = servers
-        self._dial = dial
-        self._scheduler = scheduler
-        self._rng = rng
+        super().__init__(setup)
         self._min_bytes = min_bytes
         self._max_bytes = max_bytes
         self._keys = keys
         self._pause_us = pause_us
-        self._stream: ClientStream | None = None
         self._is_waiting = False
-        self._stopped = False
 
     @property
     def is_idle(self) -> bool:
         return not self._is_waiting
-
-    def start(self) -> None:
-        if not self._stopped:
-            self._stream = self._dial(self._rng.choice(self._servers), self)
-
-    def stop(self) -> None:
-        self._stopped = True
-
-    def break_connection(self) -> None:
-        if self._stream is not None:
-            self._stream.close()
 
     def _write(self, stream: ClientStream | None) -> None:
         if self._stopped or stream is None or self._stream is not stream:

@@ -1,11 +1,25 @@
-"""A simulated client that follows a script on each of its connections."""
+"""What all workloads are made of.
+
+A `Workload` has some clients, and checks their replies against the final state. Most clients have
+one connection at a time (`ConnectingClient`), and the simplest follow a script on each connection
+(`ScriptedClient`). A new workload is a subclass, and a line in `World`.
+"""
 
 import random
-from collections.abc import Callable, Generator, Sequence
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
+from typing import ClassVar, NamedTuple, Protocol
 
-from quorate.testing.simulator.machines.network import ClientStream, Dial
+from quorate.kv.reads import read
+from quorate.node.node import Node
+from quorate.testing.simulator.checks.history import NumberedWrite
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import ClientStream, Dial, StreamClient
 from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 Script = Generator[Sequence[str] | int, list[ReceivedReply], None]
@@ -15,47 +29,114 @@ It is dropped when its connection breaks, and its end closes the connection."""
 _RECONNECT_US = 100_000
 
 
-class ScriptedClient:
-    """Connects to one server after another.
+class Client(Protocol):
+    """What every client of a simulated cluster can do."""
 
-    Args:
-        new_script: returns the script for a connection to an address.
-        servers: the client addresses of the nodes.
-        dial: connects to a node.
-        scheduler: virtual time.
-        rng: draws servers and pauses.
-    """
+    def start(self) -> None:
+        """Starts the first calls."""
 
-    def __init__(
-        self,
-        new_script: Callable[[str], Script],
-        *,
-        servers: list[str],
-        dial: Dial,
-        scheduler: Scheduler,
-        rng: random.Random,
-    ) -> None:
-        self._new_script = new_script
-        self._servers = servers
-        self._dial = dial
-        self._scheduler = scheduler
-        self._rng = rng
-        self._stopped = False
-        self._stream: ClientStream | None = None
-        self._script: Script | None = None
-        self._parser = ReplyParser()
-        self._replies: list[ReceivedReply] = []
-        self._awaited = 0
+    def stop(self) -> None:
+        """Starts no further calls."""
+
+    def break_connection(self) -> None:
+        """Breaks its connections, if it has any."""
 
     @property
     def is_idle(self) -> bool:
-        return self._stream is None
+        """Whether every call has ended."""
+
+
+class ClientSetup(NamedTuple):
+    """What every client is given."""
+
+    servers: list[str]
+    """The addresses from which it draws one for each connection."""
+    dial: Dial
+    scheduler: Scheduler
+    rng: random.Random
+
+
+class Workload(ABC):
+    """The clients that test one subject in a run, and their check."""
+
+    name: ClassVar[str]
+    """Seeds `rng`, and stands in front of the names of its events in the report."""
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        self.cluster = cluster
+        self.scheduler = cluster.scheduler
+        self.dial = dial
+        self.options = options
+        self.rng = random.Random(f"{self.name} of {options.seed}")
+        self.clients: dict[str, Client] = {}
+        """By name. The world starts and stops them."""
+        self.counts = Counter[str]()
+        """How often each event has happened, by name."""
+        self.writes = 0
+        """How many numbered writes have begun."""
+
+    @property
+    def now(self) -> int:
+        return self.scheduler.now
+
+    def setup(
+        self, servers: list[str] | None = None, *, rng: random.Random | None = None
+    ) -> ClientSetup:
+        """Returns a client's setup; by default with all servers and the workload's generator."""
+        return ClientSetup(
+            servers or self.cluster.addresses, self.dial, self.scheduler, rng or self.rng
+        )
+
+    def scripted(self, new_script: Callable[[str], Script]) -> Client:
+        return ScriptedClient(self.setup(), new_script)
+
+    def begin_write(self) -> NumberedWrite:
+        self.writes += 1
+        return NumberedWrite(self.writes, self.now)
+
+    def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
+        """Ends the clients that outlast `stop`, step by step, in a healthy cluster.
+
+        After each step it yields a function that says what is missing. The world runs until that
+        function returns "".
+        """
+        return iter(())
+
+    @abstractmethod
+    def check(self, node: Node, /) -> None:
+        """Compares all replies with a node's final state, or raises `HistoryError`."""
+
+    @property
+    def memory_in_keys(self) -> int:
+        """The memory that a node may use for this workload, as an equivalent number of keys."""
+        return 0
+
+    @property
+    def happened(self) -> dict[str, int]:
+        """Its part of `RunReport.happened`."""
+        return {f"{self.name}: {event}": times for event, times in self.counts.items()}
+
+
+def value_at(node: Node, key: bytes) -> bytes:
+    """Returns a string from a node's own state; empty if the key is missing."""
+    value = node.state.query(read(b"GET", key))
+    assert value is None or isinstance(value, bytes)
+    return value or b""
+
+
+class ConnectingClient(StreamClient):
+    """The base of the clients that have one plain connection at a time, to a drawn server."""
+
+    def __init__(self, setup: ClientSetup) -> None:
+        self._servers, self._dial, self._scheduler, self._rng = setup
+        self._address = ""
+        self._stream: ClientStream | None = None
+        self._parser = ReplyParser()
+        self._stopped = False
 
     def start(self) -> None:
         if not self._stopped:
-            address = self._rng.choice(self._servers)
-            self._script = self._new_script(address)
-            self._stream = self._dial(address, self)
+            self._connect()
 
     def stop(self) -> None:
         self._stopped = True
@@ -63,6 +144,25 @@ class ScriptedClient:
     def break_connection(self) -> None:
         if self._stream is not None:
             self._stream.close()
+
+    def _connect(self) -> None:
+        self._address, self._parser = self._rng.choice(self._servers), ReplyParser()
+        self._stream = self._dial(self._address, self)
+
+
+class ScriptedClient(ConnectingClient):
+    """Follows a script on each of its connections. `new_script` gets the server's address."""
+
+    def __init__(self, setup: ClientSetup, new_script: Callable[[str], Script]) -> None:
+        super().__init__(setup)
+        self._new_script = new_script
+        self._script: Script | None = None
+        self._replies: list[ReceivedReply] = []
+        self._awaited = 0
+
+    @property
+    def is_idle(self) -> bool:
+        return self._stream is None
 
     def _advance(self, script: Script | None, replies: list[ReceivedReply]) -> None:
         if script is None or script is not self._script:
@@ -83,7 +183,7 @@ class ScriptedClient:
     # ------------------------------------------------------------------ called by its stream
 
     def connected(self) -> None:
-        self._parser = ReplyParser()
+        self._script = self._new_script(self._address)
         self._advance(self._script, [])
 
     def data_received(self, data: bytes) -> None:

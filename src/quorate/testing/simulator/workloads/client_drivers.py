@@ -28,6 +28,8 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.process import Timers
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command, encode_commands
 
+# ---------------------------------------------------------------------- a Clerk
+
 OnResult = Callable[[Any], None]
 """Receives the result of an operation, or its `ClerkError`."""
 
@@ -36,7 +38,7 @@ class ClerkDriver:
     """Executes operations that do not wait, any number at a time."""
 
     def __init__(self, core: ClerkCore, *, dial: Dial, timers: Timers) -> None:
-        self.core = core
+        self._core = core
         self._dial = dial
         self._timers = timers
         self._links: dict[int, _ClerkLink] = {}
@@ -48,7 +50,7 @@ class ClerkDriver:
         return not self._pending
 
     def call(self, operation: Operation[Any], deadline: int | None, on_result: OnResult) -> None:
-        self._pending[self.core.call(operation, self._timers.now, deadline)] = on_result
+        self._pending[self._core.call(operation, self._timers.now, deadline)] = on_result
         self._drain()
 
     def break_connections(self) -> None:
@@ -56,7 +58,7 @@ class ClerkDriver:
             link.stream.close()
 
     def _drain(self) -> None:
-        ready = self.core.take_ready()
+        ready = self._core.take_ready()
         for number in ready.disconnect:
             self._links.pop(number).close()
         for connect in ready.connect:
@@ -68,7 +70,7 @@ class ClerkDriver:
         self._set_timer()
 
     def _set_timer(self) -> None:
-        due = self.core.deadline()
+        due = self._core.deadline()
         if due is None or (self._timer and self._timer <= due):
             return
         self._timer = due
@@ -79,25 +81,25 @@ class ClerkDriver:
             self._timer = 0
             for number, link in self._links.items():
                 if link.take_progress():
-                    self.core.progressed(number, self._timers.now)
-            self.core.wake(self._timers.now)
+                    self._core.progressed(number, self._timers.now)
+            self._core.wake(self._timers.now)
             self._drain()
 
     # ------------------------------------------------------------------ called by its links
 
     def link_connected(self, number: int) -> None:
-        self.core.connected(number, self._timers.now)
+        self._core.connected(number, self._timers.now)
         self._drain()
 
     def link_received(self, number: int, replies: list[ReceivedReply]) -> None:
         self._links[number].take_progress()  # it is reported here, not when the timer is due
-        self.core.progressed(number, self._timers.now)
+        self._core.progressed(number, self._timers.now)
         for reply in replies:
-            self.core.received(number, reply, self._timers.now)
+            self._core.received(number, reply, self._timers.now)
         self._drain()
 
     def link_lost(self, number: int) -> None:
-        self.core.connection_lost(number, self._timers.now)
+        self._core.connection_lost(number, self._timers.now)
         self._drain()
 
 
@@ -134,6 +136,8 @@ class _ClerkLink:
             self._driver.link_lost(self._number)
 
 
+# ---------------------------------------------------------------------- quorate.Redis
+
 _MISHAPS = (0.0, 0.03, 0.15)
 """The share of exchanges that lose their replies, and the share that arrive late."""
 _TIMEOUTS_US = (200_000, 1_000_000, 5_000_000)
@@ -142,18 +146,15 @@ Done = Callable[[StepResult], None]
 
 
 class RedisLink:
-    """Carries out one step at a time.
-
-    Attributes:
-        mishaps: the probability of a lost reply, and of a late request.
-        late: how many requests have yet to arrive.
-        timeout_us: how long it waits for a connection or a reply.
-    """
+    """Carries out one step at a time."""
 
     def __init__(self, *, dial: Dial, scheduler: Timers, rng: random.Random) -> None:
         self.mishaps = rng.choice(_MISHAPS)
+        """The probability of a lost reply, and of a late request."""
         self.late = 0
+        """How many requests have yet to arrive."""
         self.timeout_us = rng.choice(_TIMEOUTS_US)
+        """How long it waits for a connection or a reply."""
         self._dial = dial
         self._scheduler = scheduler
         self._rng = rng
@@ -289,6 +290,8 @@ def _with_exceptions(reply: ReceivedReply) -> Any:  # noqa: ANN401 - a reply
     return Exception(str(reply)) if isinstance(reply, ErrorReply) else reply
 
 
+# ---------------------------------------------------------------------- late requests
+
 _DELAYS_US = (50_000, 1_000_000, 5_000_000)
 """The longest delay of a request is one of these."""
 _REPLY_TIMEOUT_US = 1_000_000
@@ -311,7 +314,7 @@ def deliver_late(
     scheduler: Timers,
     delay_us: int,
 ) -> None:
-    """Sends commands to a server after a delay, once."""
+    """Sends commands to a server after a delay, once, on a connection of their own."""
 
     def deliver() -> None:
         _Delivery(commands, address, on_end, dial, scheduler)

@@ -4,46 +4,43 @@ Members are numbers, and each is added once. None may be invented, lost, popped 
 A call without a reply may take effect at any later time, or never.
 """
 
-import random
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from quorate.kv.data.types.collection import MAX_PACKED_MEMBERS
 from quorate.kv.data.types.keyed import MAX_LISTED
-from quorate.kv.reads import Query, read
-from quorate.protocol.replies import ErrorReply, Reply, Shaped
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.kv.reads import read
+from quorate.node.node import Node
+from quorate.protocol.replies import ErrorReply, Shaped
+from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import Script
+from quorate.testing.simulator.workloads.base import Script, Workload
 from quorate.wire.resp_client import ReceivedReply
 
-_NEVER = 2**63
+# ---------------------------------------------------------------------- the check
 
-Action = Literal["add", "pop", "expire", "read"]
+_Action = Literal["add", "pop", "expire", "read"]
 
 
 class CollectionCall(msgspec.Struct):
-    """One call.
+    """One call."""
 
-    Attributes:
-        action: a read returns all members.
-        begun: when it was sent.
-        members: the members that it names; for a pop or a read, the members in its reply.
-        count: the most members that a pop takes.
-        ended: when it was acknowledged.
-        is_refused: whether it is known to have no effect.
-    """
-
-    action: Action
+    action: _Action
+    """A read returns all members."""
     begun: int
     members: list[int] = []
+    """The members that it names; for a pop or a read, the members in its reply."""
     count: int = 0
-    ended: int = _NEVER
+    """The most members that a pop takes."""
+    ended: int = NEVER
+    """When it was acknowledged."""
     is_refused: bool = False
+    """Whether it is known to have no effect."""
 
 
 class CollectionHistory:
@@ -53,7 +50,7 @@ class CollectionHistory:
         self.key = key
         self.calls: list[CollectionCall] = []
 
-    def _calls(self, action: Action) -> Iterator[CollectionCall]:
+    def _calls(self, action: _Action) -> Iterator[CollectionCall]:
         return (call for call in self.calls if call.action == action and not call.is_refused)
 
     def check(self, *, is_queue: bool) -> None:
@@ -72,21 +69,21 @@ class CollectionHistory:
                 self._check_order(call, adds)
         gone_at = {member: call.ended for member, call in pops.items()}
         for call in self._calls("read"):
-            if call.ended == _NEVER:
+            if call.ended == NEVER:
                 continue
             for member in call.members:
-                self._require(call.begun < gone_at.get(member, _NEVER), f"{member} is back", call)
+                self._require(call.begun < gone_at.get(member, NEVER), f"{member} is back", call)
             added = {member for member, call in adds.items() if call.ended <= call.begun}
             missing = added.difference(call.members)
             self._check_missing(call, missing)
             for member in missing:
-                gone_at[member] = min(call.ended, gone_at.get(member, _NEVER))
+                gone_at[member] = min(call.ended, gone_at.get(member, NEVER))
 
     def _check_missing(self, read: CollectionCall, missing: set[int]) -> None:
         removals = [*self._calls("pop"), *self._calls("expire")]
         removals = [call for call in removals if call.begun < read.ended]
         lost = missing.difference(*(call.members for call in removals))
-        unanswered = sum(call.count for call in removals if call.ended == _NEVER)
+        unanswered = sum(call.count for call in removals if call.ended == NEVER)
         self._require(len(lost) <= unanswered, f"members are lost among {sorted(lost)}", read)
 
     def _check_order(self, call: CollectionCall, adds: dict[int, CollectionCall]) -> None:
@@ -101,6 +98,10 @@ class CollectionHistory:
         if not holds:
             raise HistoryError(f"{self.key}: {problem}, by the {call.action} at {call.begun} us")
 
+
+# ---------------------------------------------------------------------- the clients
+
+_CLIENTS = 3
 
 _DATABASE = 1
 """Snapshots reach this database late, so its keys change while a snapshot is under way."""
@@ -142,35 +143,25 @@ class _SharedKey:
         self.seen: list[int] = []
 
 
-class CollectionScripts:
-    """The scripts of one run.
+class CollectionWorkload(Workload):
+    name = "collections"
 
-    Args:
-        scheduler: virtual time.
-        rng: draws the calls.
-        options: the options of the run.
-
-    Attributes:
-        counts: how often each event happened, by name.
-    """
-
-    def __init__(self, scheduler: Scheduler, rng: random.Random, options: RunOptions) -> None:
-        self.counts = Counter[str]()
-        self._scheduler = scheduler
-        self._rng = rng
-        self._has_upgrade = options.upgrade
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self.clients["maxmemory"] = self.scripted(self._limit_memory)
+        self.clients |= {f"collections-{n}": self.scripted(self._work) for n in range(_CLIENTS)}
         self._limits = ("0", "1gb", "1gb", "1gb", *("10kb", "100kb") * options.may_fill_memory)
         self._keys: dict[str, _SharedKey] = {}
         self._next_member = 0
 
-    def limit_memory(self, _address: str) -> Script:
+    def _limit_memory(self, _address: str) -> Script:
         """Changes `maxmemory`. While there is a limit, the compared states include their sizes."""
-        yield [f"CONFIG SET maxmemory {self._rng.choice(self._limits)}"]
+        yield [f"CONFIG SET maxmemory {self.rng.choice(self._limits)}"]
         yield _LIMIT_PAUSE_US
 
-    def work(self, _address: str) -> Script:
+    def _work(self, _address: str) -> Script:
         """Adds, removes and reads members, in pipelines and transactions."""
-        rng = self._rng
+        rng = self.rng
         if (yield [f"SELECT {_DATABASE}"]) != [b"OK"]:
             return
         while rng.random() > _RECONNECTS:
@@ -187,15 +178,15 @@ class CollectionScripts:
             yield _PAUSE_US
 
     def _draw_key(self) -> _SharedKey:
-        kind = self._rng.choice([*_TYPES])
-        name = f"{kind}-{self._scheduler.now // _KEYS_LAST_US}"
+        kind = self.rng.choice([*_TYPES])
+        name = f"{kind}-{self.now // _KEYS_LAST_US}"
         if name not in self._keys:
-            length = self._rng.choice((1, MAX_PACKED_MEMBERS, MAX_LISTED, 3 * MAX_LISTED))
+            length = self.rng.choice((1, MAX_PACKED_MEMBERS, MAX_LISTED, 3 * MAX_LISTED))
             self._keys[name] = _SharedKey(kind, name, length)
         return self._keys[name]
 
     def _begin_call(self, key: _SharedKey) -> tuple[CollectionCall, str]:
-        rng, now, commands = self._rng, self._scheduler.now, _TYPES[key.kind]
+        rng, now, commands = self.rng, self.now, _TYPES[key.kind]
         count, lacking = rng.choice(_COUNTS), key.wanted_length - len(key.seen)
         action = rng.choice(("read", "add", "remove", "add" if lacking > 0 else "remove"))
         if action == "add":
@@ -217,12 +208,12 @@ class CollectionScripts:
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:
         if isinstance(reply, ErrorReply):
-            is_too_early = self._has_upgrade and reply.code == "ERR"
+            is_too_early = self.options.upgrade and reply.code == "ERR"
             call.is_refused = reply.code in _REFUSALS or is_too_early
             assert call.is_refused or reply.code in {"UNKNOWN", "EXECUTED"}, f"{key.name}: {reply}"
             self.counts["OOM"] += reply.code == "OOM"
             return
-        call.ended = self._scheduler.now
+        call.ended = self.now
         self.counts[f"{key.kind} {call.action}"] += 1
         if call.action == "add":
             is_right = key.kind == "list" or reply == len(call.members)
@@ -237,19 +228,18 @@ class CollectionScripts:
             self.counts["small ones read"] += 0 < len(key.seen) <= MAX_PACKED_MEMBERS
             self.counts["large ones read"] += len(key.seen) > MAX_LISTED
 
-    def check(self, query: Callable[[Query], Reply]) -> None:
-        """Reads the final state, and judges all replies."""
-        now = self._scheduler.now + 1
+    def check(self, node: Node) -> None:
+        now = self.now + 1
         for key in self._keys.values():
             words = _TYPES[key.kind].read.format(key.name).encode().split()
-            reply = query(read(*words, database=_DATABASE))
+            reply = node.state.query(read(*words, database=_DATABASE))
             key.seen = _numbers(reply.items if isinstance(reply, Shaped) else reply)
             key.history.calls.append(CollectionCall("read", now, key.seen, ended=now))
             key.history.check(is_queue=key.kind == "list")
 
     @property
     def memory_in_keys(self) -> int:
-        """The memory of the collections, as an equivalent number of keys; valid after `check`."""
+        """Valid after `check`."""
         return sum(20 + 2 * len(key.seen) for key in self._keys.values())
 
 

@@ -19,12 +19,18 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.entry import EntryKind
 from quorate.replica.replica import EXPIRY_INTERVAL_US
-from quorate.testing.simulator.machines.network import ClientStream, Dial, Network
-from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS, Scheduler
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions, fork
 from quorate.testing.simulator.violations import HistoryError, InvariantError
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
+from quorate.testing.simulator.workloads.base import (
+    ClientSetup,
+    ConnectingClient,
+    Workload,
+)
+from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _INACCURACY_MS = 100
 """A time to live is right within this, through any number of elections."""
@@ -40,38 +46,25 @@ _KEEPS_TIME_US = 5_000_000
 
 
 class TimeSample(msgspec.Struct, frozen=True):
-    """The cluster's Unix time, as far as it is known at one point in time.
-
-    Attributes:
-        applied_ms: the Unix time of the latest entry that a node has applied.
-        present_ms: the Unix time by the leader's clock; 0 if no leader can append entries.
-    """
+    """The cluster's Unix time, as far as it is known at one point in time."""
 
     applied_ms: int
+    """The Unix time of the latest entry that a node has applied."""
     present_ms: int
+    """The Unix time by the leader's clock; 0 if no leader can append entries."""
 
 
 class UnixTimeCheck:
-    """Checks the cluster's Unix time after each event.
+    """Checks the cluster's Unix time after each event."""
 
-    Args:
-        scheduler: virtual time.
-        network: knows how long messages have waited.
-        servers: the servers that run; more may be added to the list.
-
-    Attributes:
-        spread_ms: the largest error of a wall clock that does not lie.
-        liars: how many clocks lie.
-    """
-
-    def __init__(
-        self, scheduler: Scheduler, network: Network, servers: Sequence[SimulatedServer]
-    ) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self.spread_ms = 0
+        """The largest error of a wall clock that does not lie."""
         self.liars = 0
-        self._scheduler = scheduler
-        self._network = network
-        self._servers = servers
+        """How many clocks lie."""
+        self._scheduler = cluster.scheduler
+        self._network = cluster.network
+        self._servers = cluster.in_use
         self._last_applied = 0
         self._applied_ms = 0
         self._leader: SimulatedServer | None = None
@@ -227,8 +220,6 @@ class UnixTimeCheck:
         """Checks the answer to a read that ends now.
 
         Args:
-            key: names the key in the error.
-            ttl_ms: its time to live.
             written: the samples from when the write of the key began and ended.
             is_there: whether the read found the key.
             begun: the sample from when the read began.
@@ -300,6 +291,11 @@ def _last_unix_time(node: Node) -> int:
     return raft.entry_at(raft.last_index).time_ms + _offset_ms(node)
 
 
+# ---------------------------------------------------------------------- the client
+
+_PAUSE_US = 300_000
+"""The longest pause between two rounds."""
+
 _TTLS_MS = (50, 500, 3_000, 20_000)
 """The longest times to live."""
 _LONGEST_WAIT_US = 3_000_000
@@ -307,53 +303,60 @@ _LONGEST_WAIT_US = 3_000_000
 _READ_AGAIN = 0.5
 """The probability that keys are read again."""
 _FEW = (1, 8, 30)
-CROWD = 2_500
+_CROWD = 2_500
 """The size of a crowd: more keys than two log entries can expire."""
+_CROWDS = (0.0, 0.0, 0.3)
+"""The share of rounds with a crowd; each run draws one."""
+
 _CROWD_TTLS_MS = (500, 2_000)
 _SCANNED = 400
 """About how many keys of a crowd one command asks for."""
 
 
-class ExpiringClient:
-    """Sets a few keys, or a crowd that expires at once, and reads them once or several times.
-
-    A crowd is read by `SCAN`. Each command may go to another server.
-
-    Args:
-        servers: the client addresses of the nodes.
-        dial: connects to a node.
-        scheduler: virtual time.
-        unix_time: judges the answers.
-        rng: makes all random choices.
-        pause_us: the longest pause between two rounds.
-        crowds: the share of rounds with a crowd.
-
-    Attributes:
-        sent: how many keys it has tried to set.
-        checked: how many answers were judged.
-    """
+class ExpiryWorkload(Workload):
+    name = "expiry"
 
     def __init__(
         self,
-        *,
-        servers: list[str],
+        cluster: SimulatedCluster,
         dial: Dial,
-        scheduler: Scheduler,
+        options: RunOptions,
         unix_time: UnixTimeCheck,
         rng: random.Random,
-        pause_us: int,
-        crowds: float,
     ) -> None:
-        self.sent = 0
-        self.checked = 0
-        self._servers = servers
-        self._dial = dial
-        self._scheduler = scheduler
+        super().__init__(cluster, dial, options)
         self._unix_time = unix_time
-        self._rng = rng
-        self._pause_us = pause_us
+        setup = self.setup(rng=fork(rng))
+        crowds = rng.choice(_CROWDS) if cluster.settings.node.limits.own_window >= _CROWD else 0.0
+        self.clients["expiring"] = self._client = _ExpiringClient(setup, unix_time, crowds)
+
+    def check(self, _node: Node) -> None:
+        self._unix_time.check_end()
+
+    @property
+    def memory_in_keys(self) -> int:
+        return 2 * self._client.sent  # a key has a deadline, and its reply may be kept
+
+    @property
+    def happened(self) -> dict[str, int]:
+        return {"expiring keys read": self._client.checked}
+
+
+class _ExpiringClient(ConnectingClient):
+    """Sets a few keys, or a crowd that expires at once, and reads them once or several times.
+
+    A crowd is read by `SCAN`. Each command may go to another server. After `stop`, it still reads
+    its present keys.
+    """
+
+    def __init__(self, setup: ClientSetup, unix_time: UnixTimeCheck, crowds: float) -> None:
+        super().__init__(setup)
+        self.sent = 0
+        """How many keys it has tried to set."""
+        self.checked = 0
+        """How many answers were judged."""
+        self._unix_time = unix_time
         self._crowds = crowds
-        self._stopped = False
         self._is_over = True
         self._rounds = 0
         self._ttls_ms: dict[bytes, int] = {}
@@ -361,8 +364,6 @@ class ExpiringClient:
         self._found: set[bytes] = set()
         self._scan_begun = unix_time.now
         # The commands under way, and what follows.
-        self._stream: ClientStream | None = None
-        self._parser = ReplyParser(ReplyLimits())
         self._commands = b""
         self._replies: list[ReceivedReply] = []
         self._awaited = 0
@@ -374,14 +375,6 @@ class ExpiringClient:
     def is_idle(self) -> bool:
         return self._is_over
 
-    def stop(self) -> None:
-        """Ends this client when the present keys are read."""
-        self._stopped = True
-
-    def break_connection(self) -> None:
-        if self._stream is not None:
-            self._stream.close()
-
     # ------------------------------------------------------------------ a round
 
     def start(self) -> None:
@@ -392,7 +385,7 @@ class ExpiringClient:
         self._rounds += 1
         longest_ms = self._rng.choice(_TTLS_MS)
         if self.checked and self._rng.random() < self._crowds:
-            ttls_ms = [self._rng.choice(_CROWD_TTLS_MS)] * CROWD
+            ttls_ms = [self._rng.choice(_CROWD_TTLS_MS)] * _CROWD
         else:
             count = self._rng.choice(_FEW)
             ttls_ms = [self._rng.randrange(1, longest_ms) for _ in range(count)]
@@ -413,10 +406,10 @@ class ExpiringClient:
         if self._rng.random() < _READ_AGAIN and not self._stopped:
             self._read_later()
         else:
-            self._after(self._pause_us, self.start)
+            self._after(_PAUSE_US, self.start)
 
     def _read(self) -> None:
-        if len(self._ttls_ms) == CROWD:
+        if len(self._ttls_ms) == _CROWD:
             self._found.clear()
             self._scan_begun = self._unix_time.now
             self._scan(0)
@@ -470,16 +463,14 @@ class ExpiringClient:
         """Sends commands on a connection of their own to any server.
 
         Args:
-            commands: what to send.
             then: is called when all of them were executed.
             otherwise: is called after a pause if any was not.
         """
         self._commands = b"".join([encode_command(*command) for command in commands])
         self._awaited = len(commands)
         self._replies = []
-        self._parser = ReplyParser(ReplyLimits())
         self._finish, self._repeat = then, otherwise
-        self._stream = self._dial(self._rng.choice(self._servers), self)
+        self._connect()
 
     def connected(self) -> None:
         assert self._stream is not None
@@ -498,4 +489,4 @@ class ExpiringClient:
         if len(replies) == self._awaited and not any(isinstance(r, ErrorReply) for r in replies):
             self._finish()
         else:
-            self._after(self._pause_us, self._repeat)
+            self._after(_PAUSE_US, self._repeat)

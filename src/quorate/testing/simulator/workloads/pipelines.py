@@ -1,12 +1,11 @@
-"""A simulated program with `quorate.Redis`: pipelines and transactions, on the production core.
+"""`--redis-clients`: pipelines and transactions on the production core of `quorate.Redis`.
 
-Its appends and reads go into the `History` of all clients. This module checks the rest: a prefix of
+The appends and reads go into the `History` of all clients. This module checks the rest: a prefix of
 each pipeline is executed, and a transaction is executed as a whole and only if its watched key is
 unchanged.
 """
 
 import random
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
@@ -24,17 +23,32 @@ from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.formats.short_writes import Append
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.writes import decode_write
+from quorate.node.node import Node
 from quorate.node.settings import NodeSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.entry import Entry
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
-from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedRead, Writer
+from quorate.testing.simulator.checks.history import (
+    History,
+    RecordedAppend,
+    RecordedOperation,
+    RecordedRead,
+    Writer,
+)
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
+from quorate.testing.simulator.workloads.base import (
+    Workload,
+    value_at,
+)
 from quorate.testing.simulator.workloads.client_drivers import RedisLink
+
+_CLIENTS = 2
+_PAUSE_US = 100_000
 
 _RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)
 """With the first, nearly every lost reply ends its call."""
@@ -45,63 +59,65 @@ _LENGTHS = (1, 1, 2, 5, 12)
 _NO_ROOM = encode_reply(ErrorReply("OOM", out_of_memory().text))
 
 
+class PipelineWorkload(Workload):
+    """The connections of one process, which share what they know of the cluster, and sessions."""
+
+    name = "redis"
+
+    def __init__(
+        self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, history: History
+    ) -> None:
+        super().__init__(cluster, dial, options)
+        self.history = history
+        self.known_cluster = KnownCluster(tuple(cluster.addresses))
+        self.calls: list[_Batch] = []
+        self.clients = {f"redis-{n}": _PipeliningClient(self, n) for n in range(_CLIENTS)}
+
+    def check(self, node: Node) -> None:
+        keys = {append.key for call in self.calls for append in call.appends}
+        values = {key: value_at(node, key) for key in sorted(keys)}
+        for call in self.calls:
+            try:
+                _check_call(call, values, set())
+            except HistoryError:
+                if call.is_transaction:
+                    raise
+                # A replay is slow, so it is only made for a gap whose replies were lost.
+                log, settings = self.cluster.invariants.log, self.cluster.settings.node
+                _check_call(call, values, _refused_for_memory(log, settings))
+
+
 class _Batch(msgspec.Struct, frozen=True):
-    """Operations that the program sends together.
+    """Operations that the program sends together."""
 
-    Attributes:
-        operations: in the order of the program.
-        is_transaction: whether they stand between `MULTI` and `EXEC`.
-        watched: the read after `WATCH`; the first operation appends to its key.
-    """
-
-    operations: list[RecordedAppend | RecordedRead]
+    operations: list[RecordedOperation]
+    """In the order of the program."""
     is_transaction: bool = False
+    """Whether they stand between `MULTI` and `EXEC`."""
     watched: RecordedRead | None = None
+    """The read after `WATCH`; the first operation appends to its key."""
 
     @property
     def appends(self) -> list[RecordedAppend]:
         return [each for each in self.operations if isinstance(each, RecordedAppend)]
 
 
-class SimulatedRedisClient:
-    """One connection of a pool, with one call at a time.
+class _PipeliningClient:
+    """One connection of a pool, with one call at a time."""
 
-    Args:
-        name: the prefix of the names of its writers.
-        cluster: shared with the other connections of the process, and so are its sessions.
-        dial: connects to a server.
-        scheduler: virtual time.
-        history: the history that all clients share.
-        rng: makes all random choices.
-        pause_us: the longest pause between two calls.
-
-    Attributes:
-        counts: how the calls have ended.
-    """
-
-    def __init__(
-        self,
-        name: bytes,
-        cluster: KnownCluster,
-        *,
-        dial: Dial,
-        scheduler: Scheduler,
-        history: History,
-        rng: random.Random,
-        pause_us: int,
-    ) -> None:
-        self.counts: Counter[str] = Counter()
-        self._name = name
-        self._scheduler = scheduler
-        self._history = history
-        self._rng = rng
-        self._pause_us = pause_us
+    def __init__(self, workload: PipelineWorkload, number: int) -> None:
+        self._name = b"redis-%d" % number
+        self._counts = workload.counts
+        self._scheduler = workload.scheduler
+        self._history = workload.history
+        self._rng = rng = random.Random(f"redis client {number} of {workload.options.seed}")
+        self._pause_us = _PAUSE_US + workload.options.extra_pause_us
         self._cancellations = rng.choice(_CANCELLATIONS)
-        self._state = ClientState(cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
-        self._link = RedisLink(dial=dial, scheduler=scheduler, rng=rng)
+        self._state = ClientState(workload.known_cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
+        self._link = RedisLink(dial=workload.dial, scheduler=workload.scheduler, rng=rng)
         self._writers = 0
         self._writer = self._new_writer()
-        self._calls: list[_Batch] = []
+        self._calls = workload.calls
         self._steps: Steps[list[Any]] | None = None
         self._stopped = False
 
@@ -128,24 +144,6 @@ class SimulatedRedisClient:
     def break_connection(self) -> None:
         self._link.break_connection()
 
-    def check(
-        self, value_of: Callable[[bytes], bytes], find_refused: Callable[[], set[bytes]]
-    ) -> None:
-        """Checks the calls against the final values, or raises `HistoryError`.
-
-        `find_refused` gives the result of `refused_for_memory`. That is slow, so it is called only
-        to explain a gap in a pipeline whose replies were lost.
-        """
-        keys = {append.key for call in self._calls for append in call.appends}
-        values = {key: value_of(key) for key in sorted(keys)}
-        for call in self._calls:
-            try:
-                _check_call(call, values, set())
-            except HistoryError:
-                if call.is_transaction:
-                    raise
-                _check_call(call, values, find_refused())
-
     # ------------------------------------------------------------------ the program
 
     def _new_writer(self) -> Writer:
@@ -153,7 +151,7 @@ class SimulatedRedisClient:
         self._writers += 1
         return Writer(b"%b-%d" % (self._name, self._writers), is_ordered=True)
 
-    def _draw_operations(self) -> list[RecordedAppend | RecordedRead]:
+    def _draw_operations(self) -> list[RecordedOperation]:
         history, rng, now = self._history, self._rng, self._scheduler.now
         begins = (history.begin_append, history.begin_append, history.begin_read)
         return [
@@ -193,10 +191,10 @@ class SimulatedRedisClient:
             outcome = "transactions aborted"
             for append in call.appends:
                 self._history.not_executed(append, self._scheduler.now)
-        self.counts[outcome] += 1
+        self._counts[outcome] += 1
         self._pause()
 
-    def _note(self, operation: RecordedAppend | RecordedRead, reply: object) -> None:
+    def _note(self, operation: RecordedOperation, reply: object) -> None:
         now = self._scheduler.now
         match operation, reply:
             case RecordedAppend(), int(length):
@@ -247,7 +245,7 @@ class SimulatedRedisClient:
             self._fail(call, "cancelled")
 
     def _fail(self, call: _Batch, outcome: str) -> None:
-        self.counts[outcome] += 1
+        self._counts[outcome] += 1
         self._steps = None
         self._link.drop()
         self._state.drop_queue()
@@ -259,7 +257,7 @@ class SimulatedRedisClient:
         self._pause()
 
 
-def refused_for_memory(log: list[Entry], settings: NodeSettings) -> set[bytes]:
+def _refused_for_memory(log: list[Entry], settings: NodeSettings) -> set[bytes]:
     """Replays a log, and returns the elements of the appends that were executed and got `OOM`."""
     sessions = SessionTable(settings.sessions)
     state = ReplicatedState(KeyValueMachine(), sessions, latest_level=settings.levels.highest)

@@ -1,4 +1,4 @@
-"""Simulated clients that run Lua scripts and functions.
+"""`--scripts`: clients run Lua scripts and functions.
 
 Each script increments two counters. In between it stores a value that could differ between nodes,
 or reaches a limit. A difference shows up when the states of the nodes are compared, and the
@@ -6,21 +6,22 @@ counters show whether a script took effect once and as a whole. Each node has a 
 own, which is new after a restart or a restore.
 """
 
-import random
-from collections import Counter
-from collections.abc import Callable
-
 from quorate.kv.data.script_store import sha_of
-from quorate.kv.reads import Query, read
+from quorate.kv.reads import read
 from quorate.kv.work import SHORT_WORK_MS
-from quorate.protocol.replies import ErrorReply, Reply
+from quorate.node.node import Node
+from quorate.protocol.replies import ErrorReply
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import Script
+from quorate.testing.simulator.workloads.base import Script, Workload
 from quorate.wire.resp_client import ReceivedReply
 
-MEMORY_IN_KEYS = 300
+_MEMORY_IN_KEYS = 300
 """The memory of the scripts, their data and a Lua state, as an equivalent number of keys."""
 
+_CLIENTS = 3
 _PAUSE_US = 120_000
 _RECONNECTS = 0.05
 _TRANSACTIONS = 0.2
@@ -28,7 +29,7 @@ _FLUSHES = 0.02
 _ENDLESS = 0.005
 _DATABASE = 9
 _CEILING_MS = SHORT_WORK_MS + 1
-"""The least at which overruns are remembered."""
+"""The lowest ceiling at which overruns are remembered."""
 _REFUSALS = frozenset({"NOTEXECUTED", "NOTLEADER", "NOSCRIPT", "OOM", "EXECABORT"})
 
 _BODIES = {
@@ -64,23 +65,19 @@ _SOURCES = {name: (_FRAME % body).replace(" ", "\t") for name, body in _BODIES.i
 _USUAL = [name for name in _SOURCES if name != "endless"]
 
 
-class LuaClients:
-    """Draws the scripts that the clients of one run send, and checks the replies.
+class ScriptWorkload(Workload):
+    name = "scripts"
 
-    Attributes:
-        counts: how often each event happened, by name.
-    """
-
-    def __init__(self, rng: random.Random) -> None:
-        self.counts = Counter[str]()
-        self._rng = rng
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self.clients = {f"lua-{number}": self.scripted(self._work) for number in range(_CLIENTS)}
         self._possible = 0  # runs that may have taken effect
         self._answered: set[int] = set()
         self._highest = 0
 
-    def work(self, _address: str) -> Script:
+    def _work(self, _address: str) -> Script:
         """Runs scripts in pipelines and transactions, loads them, and removes them."""
-        rng = self._rng
+        rng = self.rng
         yield [f"CONFIG SET max-work-ms {_CEILING_MS}", self._draw_loading()]
         while rng.random() > _RECONNECTS:
             lines = [self._draw_run() for _ in range(rng.choice((1, 1, 3)))]
@@ -99,13 +96,13 @@ class LuaClients:
             yield _PAUSE_US
 
     def _draw_loading(self) -> str:
-        name = self._rng.choice(_USUAL)
+        name = self.rng.choice(_USUAL)
         function = f"redis.register_function('{name}',function(_,ARGV)\t{_SOURCES[name]}\tend)"
         library = f"FUNCTION LOAD REPLACE #!lua\tname={name}\n{function}"
-        return self._rng.choice((library, library, f"SCRIPT LOAD {_SOURCES[name]}"))
+        return self.rng.choice((library, library, f"SCRIPT LOAD {_SOURCES[name]}"))
 
     def _draw_run(self) -> str:
-        rng = self._rng
+        rng = self.rng
         name = "endless" if rng.random() < _ENDLESS else rng.choice(_USUAL)
         source = _SOURCES[name]
         ways = (f"EVAL {source}", f"EVALSHA {sha_of(source.encode()).decode()}", f"FCALL {name}")
@@ -139,9 +136,12 @@ class LuaClients:
         if not least <= first <= self._possible:
             raise HistoryError(f"scripts have counted {first}, not {least} to {self._possible}")
 
-    def check(self, query: Callable[[Query], Reply]) -> None:
-        """Reads and checks the final counts."""
-        values = query(read(b"MGET", b"first", b"second", database=_DATABASE))
+    def check(self, node: Node) -> None:
+        values = node.state.query(read(b"MGET", b"first", b"second", database=_DATABASE))
         assert isinstance(values, list)
         first, second = (int(value or 0) for value in values)
         self._check_counts(first, second, least=self._highest)
+
+    @property
+    def memory_in_keys(self) -> int:
+        return _MEMORY_IN_KEYS

@@ -1,15 +1,26 @@
-"""A simulated client with transactions over a few keys, which other such clients use too."""
+"""Clients with transactions over a few shared keys, which have to be strictly serializable."""
 
 import random
 from collections.abc import Callable, Sequence
 
+from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.checker.transactions import Executed
-from quorate.testing.simulator.machines.network import ClientStream, Dial
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.checker.transactions import Executed, NotSerializableError, check_transactions
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.base import (
+    ClientSetup,
+    ConnectingClient,
+    Workload,
+)
 from quorate.testing.simulator.workloads.client_drivers import Command
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
-from quorate.wire.resp_limits import ReplyLimits
+from quorate.wire.resp_client import ReceivedReply, encode_command
+
+_CLIENTS = 3
+_PAUSE_US = 60_000
+"""The longest pause between two transactions of a client."""
 
 _KEYS = ("red", "green", "blue")
 _COUNTER = "count"
@@ -18,46 +29,42 @@ _CERTAIN = {"ERR", "EXECABORT", "NOTEXECUTED", "NOTLEADER", "UNAVAILABLE", "WRON
 """Errors after which nothing was executed."""
 
 
-class TransactionClient:
+class TransactionWorkload(Workload):
+    name = "transactions"
+
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self._histories: list[list[Executed]] = [[] for _ in range(_CLIENTS)]
+        """For each client, the transactions that were executed, or may have been."""
+        for number, history in enumerate(self._histories):
+            name = f"transactions-{number}"
+            rng = random.Random(f"transactions {number} of {options.seed}")
+            self.clients[name] = _TransactionClient(self.setup(rng=rng), name, history)
+
+    def check(self, _node: Node) -> None:
+        try:
+            check_transactions([each for history in self._histories for each in history])
+        except NotSerializableError as error:
+            raise HistoryError(str(error), *error.transactions) from error
+
+    @property
+    def happened(self) -> dict[str, int]:
+        return {"transactions": sum(map(len, self._histories))}
+
+
+class _TransactionClient(ConnectingClient):
     """Executes transactions, one at a time, each on a connection of its own to any server.
 
     Some read and write between `MULTI` and `EXEC`. Some read before, and watch the keys. Some are a
-    single command: a write that compares, or a read of all keys.
-
-    Args:
-        name: the name of this client, and the prefix of the values that it sets.
-        servers: the client addresses of the nodes.
-        dial: connects to a node.
-        scheduler: virtual time.
-        rng: makes all random choices.
-        pause_us: the longest pause between two transactions.
-
-    Attributes:
-        history: the transactions that were executed, or may have been.
+    single command: a write that compares, or a read of all keys. Its values begin with its name.
     """
 
-    def __init__(
-        self,
-        name: str,
-        *,
-        servers: list[str],
-        dial: Dial,
-        scheduler: Scheduler,
-        rng: random.Random,
-        pause_us: int,
-    ) -> None:
-        self.history: list[Executed] = []
+    def __init__(self, setup: ClientSetup, name: str, history: list[Executed]) -> None:
+        super().__init__(setup)
         self._name = name
-        self._servers = servers
-        self._dial = dial
-        self._scheduler = scheduler
-        self._rng = rng
-        self._pause_us = pause_us
-        self._stopped = False
+        self._history = history
         self._is_over = True
         self._rounds = 0
-        self._stream: ClientStream | None = None
-        self._parser = ReplyParser(ReplyLimits())
         self._replies: list[ReceivedReply] = []
         self._awaited = 0
         self._first: Sequence[Command] = ()
@@ -72,14 +79,6 @@ class TransactionClient:
     @property
     def is_idle(self) -> bool:
         return self._is_over
-
-    def stop(self) -> None:
-        """Ends this client after the present transaction."""
-        self._stopped = True
-
-    def break_connection(self) -> None:
-        if self._stream is not None:
-            self._stream.close()
 
     def start(self) -> None:
         """Begins the next transaction."""
@@ -167,7 +166,7 @@ class TransactionClient:
 
     def _note(self, ended: int | None, counted: dict[str, int] | None = None) -> None:
         self._is_sent = False
-        self.history.append(
+        self._history.append(
             Executed(
                 client=self._name,
                 begun=self._begun,
@@ -187,7 +186,7 @@ class TransactionClient:
         self._first = commands
         self._then = then
         self._is_sent = is_last
-        self._stream = self._dial(self._rng.choice(self._servers), self)
+        self._connect()
 
     def _send(
         self, commands: Sequence[Command], *, then: Callable[[], None], is_last: bool = False
@@ -199,7 +198,6 @@ class TransactionClient:
         self._stream.send_to_server(b"".join([encode_command(*command) for command in commands]))
 
     def connected(self) -> None:
-        self._parser = ReplyParser(ReplyLimits())
         self._send(self._first, then=self._then, is_last=self._is_sent)
 
     def data_received(self, data: bytes) -> None:
@@ -221,4 +219,4 @@ class TransactionClient:
         self._stream = None
         if self._is_sent and self._written:
             self._note(None)
-        self._scheduler.after(self._rng.randrange(1, self._pause_us + 1), self.start)
+        self._scheduler.after(self._rng.randrange(1, _PAUSE_US + 1), self.start)

@@ -8,49 +8,53 @@ The clients of other workloads know nothing of users. `AdminLogins` logs them in
 its later password, so that none of their calls fails when the cluster gets that password.
 """
 
-import random
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count, islice
 from typing import NamedTuple
 
+from quorate.node.node import Node
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.storage import users_file
 from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import ClientStream, Dial, StreamClient
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import Script
+from quorate.testing.simulator.workloads.base import (
+    Script,
+    Workload,
+    value_at,
+)
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
-GUARDED_KEYS = ("left", "right")
-ADMIN_PASSWORD = "secret"  # noqa: S105 - of simulated clusters
+_GUARDED_KEYS = ("left", "right")
+_ADMIN_PASSWORD = "secret"  # noqa: S105 - of simulated clusters
 
-Rights = frozenset[str]
+_Rights = frozenset[str]
 """Rules such as `%R~left`."""
-ALL_RIGHTS = frozenset(f"%{right}~{key}" for right in "RW" for key in GUARDED_KEYS)
+_ALL_RIGHTS = frozenset(f"%{right}~{key}" for right in "RW" for key in _GUARDED_KEYS)
+
+
+# ---------------------------------------------------------------------- the check
 
 
 @dataclass
-class UserVersion:
-    """One state of a user.
-
-    Attributes:
-        passwords: the valid passwords; None if any is valid.
-        rights: None if there is no such user.
-        sent_at: the earliest time at which it can have been in force.
-        acknowledged_at: it had come into force by then; None if that is not known.
-        replaced_at: the latest time at which it can have been in force; None if it may still be.
-    """
+class _UserVersion:
+    """One state of a user."""
 
     passwords: tuple[str, ...] | None = ()
-    rights: Rights | None = None
+    """The valid passwords; None if any is valid."""
+    rights: _Rights | None = None
+    """None if there is no such user."""
     sent_at: int = 0
+    """The earliest time at which it can have been in force."""
     acknowledged_at: int | None = None
+    """It had come into force by then; None if that is not known."""
     replaced_at: int | None = None
+    """The latest time at which it can have been in force; None if it may still be."""
 
     def accepts(self, password: str) -> bool:
         return self.passwords is None or password in self.passwords
@@ -58,38 +62,29 @@ class UserVersion:
 
 @dataclass
 class UserConnection:
-    """One connection of a user.
-
-    Attributes:
-        name: the name of the user.
-        password: empty if the client does not log in.
-        begun: when it connected.
-        knows_users: whether its node knew by then that the cluster has the level of users. Another
-            node may refuse a login that is right.
-        served_at: when a command on the data had been executed; None before.
-    """
+    """One connection of a user."""
 
     name: str
     password: str
+    """Empty if the client does not log in."""
     begun: int
     knows_users: bool
+    """Whether its node knew by then that the cluster has the level of users. Another node may
+    refuse a login that is right."""
     served_at: int | None = None
+    """When a command on the data had been executed; None before."""
 
 
-class UserHistory:
-    """Judges each reply when it arrives; its checks raise `HistoryError`.
+class _UserHistory:
+    """Judges each reply when it arrives; its checks raise `HistoryError`."""
 
-    Attributes:
-        counts: the numbers of changes and of judged replies, by name.
-    """
-
-    def __init__(self) -> None:
-        self.counts: Counter[str] = Counter()
-        self._versions = defaultdict[str, list[UserVersion]](lambda: [UserVersion()])
-        self._versions["default"] = [UserVersion(None, ALL_RIGHTS)]
+    def __init__(self, counts: Counter[str]) -> None:
+        self._counts = counts
+        self._versions = defaultdict[str, list[_UserVersion]](lambda: [_UserVersion()])
+        self._versions["default"] = [_UserVersion(None, _ALL_RIGHTS)]
         self._is_executed: dict[str, bool] = {}  # by element
 
-    def begin_change(self, name: str, version: UserVersion) -> None:
+    def begin_change(self, name: str, version: _UserVersion) -> None:
         """Adds a change. No earlier, different one may still be on its way."""
         self._versions[name].append(version)
 
@@ -99,17 +94,17 @@ class UserHistory:
         last.acknowledged_at = now
         for version in earlier:
             version.replaced_at = version.replaced_at or now
-        self.counts["first passwords" if name == "default" else "changes"] += 1
+        self._counts["first passwords" if name == "default" else "changes"] += 1
 
     def recent_passwords(self, name: str) -> list[str]:
         return [word for each in self._versions[name][-3:] for word in each.passwords or ()]
 
-    def _since(self, visit: UserConnection, time: int) -> list[UserVersion]:
+    def _since(self, visit: UserConnection, time: int) -> list[_UserVersion]:
         """Returns the versions that may have been in force at some time from this one on."""
         return [each for each in self._versions[visit.name] if (each.replaced_at or NEVER) > time]
 
     def check_reply(
-        self, visit: UserConnection, needed: Rights, code: str, *, begun: int, now: int
+        self, visit: UserConnection, needed: _Rights, code: str, *, begun: int, now: int
     ) -> None:
         """Judges the reply to a call that needs these rights; `code` is `OK` or an error code."""
         allowed = {
@@ -125,7 +120,7 @@ class UserHistory:
                 is_right = not visit.knows_users or self._may_be_shut_out(visit)
             case _:
                 return
-        self.counts[code] += 1
+        self._counts[code] += 1
         if not is_right:
             what = "forbidden" if code == "OK" else "allowed"
             raise HistoryError(
@@ -164,30 +159,27 @@ class UserHistory:
                 raise HistoryError(f"{element} was {told}, and is there {found[element]} times")
 
 
+# ---------------------------------------------------------------------- other workloads
+
+
 class AdminLogins:
-    """Makes connections that are logged in before their client gets them.
+    """Makes connections that are logged in before their client gets them."""
 
-    Args:
-        server_at: returns the server with an address.
-        dial: connects without a login.
-    """
-
-    def __init__(self, server_at: Callable[[str], SimulatedServer], dial: Dial) -> None:
-        self._server_at = server_at
-        self._dial = dial
+    def __init__(self, cluster: SimulatedCluster) -> None:
+        self._cluster = cluster
         self._early: list[ClientStream] = []
         self._avoids_earlier_levels = False
 
     def knows_users(self, address: str) -> bool:
         """Whether a server has learnt that the cluster has the level of users."""
-        server = self._server_at(address)
+        server = self._cluster.server_at(address)
         node = server.node
         if node is None or node.gateway.level < Since.USERS:
             return False
         return node.state.level >= Since.USERS or users_file.FILE_NAME in server.disk.files.names()
 
     def dial(self, address: str, client: StreamClient) -> ClientStream:
-        stream = _LoggingIn(address, client, self._dial).stream
+        stream = _LoggingIn(address, client, self._cluster.dial).stream
         if not self.knows_users(address):
             self._early.append(stream)
             if self._avoids_earlier_levels:
@@ -210,7 +202,7 @@ class _LoggingIn:
         self.stream = dial(address, self)
 
     def connected(self) -> None:
-        self.stream.send_to_server(encode_command("AUTH", "default", ADMIN_PASSWORD))
+        self.stream.send_to_server(encode_command("AUTH", "default", _ADMIN_PASSWORD))
 
     def data_received(self, data: bytes) -> None:
         if self._reply.endswith(b"\n"):
@@ -226,6 +218,9 @@ class _LoggingIn:
         self._client.connection_lost()
 
 
+# ---------------------------------------------------------------------- the clients
+
+_VISITORS = 4
 _NAMES = ("shop", "mail")
 _CHANGE_PAUSE_US = 150_000
 _CALL_PAUSE_US = 100_000
@@ -235,41 +230,41 @@ _RECONNECTS = 0.1
 
 class _GuardedCall(NamedTuple):
     lines: Sequence[str]
-    needed: Rights
+    needed: _Rights
     element: str = ""
 
 
-class UserScripts:
-    """The scripts of one run.
+class UserWorkload(Workload):
+    name = "users"
 
-    Attributes:
-        history: judges the replies.
-    """
-
-    def __init__(self, logins: AdminLogins, scheduler: Scheduler, rng: random.Random) -> None:
-        self.history = UserHistory()
+    def __init__(self, cluster: SimulatedCluster, logins: AdminLogins, options: RunOptions) -> None:
+        super().__init__(cluster, cluster.dial, options)
+        self.clients["administrator"] = self.scripted(self._administer)
+        self.clients |= {f"visitor-{n}": self.scripted(self._visit) for n in range(_VISITORS)}
+        self._history = _UserHistory(self.counts)
         self._logins = logins
-        self._scheduler = scheduler
-        self._rng = rng
         self._numbers = count()
         self._deputy = 0
         self._failed_logins = 0
-        self._open_for_changes = rng.choice((5, 10, 30))
+        self._open_for_changes = self.rng.choice((5, 10, 30))
+
+    def check(self, node: Node) -> None:
+        self._history.check_values(b"".join(value_at(node, key.encode()) for key in _GUARDED_KEYS))
 
     @property
     def memory_in_keys(self) -> int:
-        """The memory for users, failed logins and refusals, as an equivalent number of keys."""
+        """For users, failed logins and refusals."""
         return 200 + 4 * self._failed_logins
 
-    def administer(self, _address: str) -> Script:
+    def _administer(self, _address: str) -> Script:
         """Changes users, and at some time sets the first password.
 
         A change without a reply could take effect at any later time. So a *deputy* user makes the
         changes, and each connection first deletes the deputy of the one before.
         """
-        history, deputy = self.history, f"deputy-{self._deputy + 1}"
+        history, deputy = self._history, f"deputy-{self._deputy + 1}"
         replies = yield [
-            f"AUTH default {ADMIN_PASSWORD}",
+            f"AUTH default {_ADMIN_PASSWORD}",
             f"ACL DELUSER deputy-{self._deputy}",
             f"ACL SETUSER {deputy} on nopass +acl",
             f"AUTH {deputy} any",
@@ -279,61 +274,61 @@ class UserScripts:
             return
         self._deputy += 1
         self._logins.avoid_earlier_levels()
-        while self._rng.random() > _RECONNECTS:
+        while self.rng.random() > _RECONNECTS:
             name, line, version = self._draw_change()
             history.begin_change(name, version)
             if _code((yield [line])) != "OK":
                 return
-            history.acknowledge_change(name, self._scheduler.now)
+            history.acknowledge_change(name, self.now)
             yield _CHANGE_PAUSE_US
 
-    def _draw_change(self) -> tuple[str, str, UserVersion]:
-        rng, now, counts = self._rng, self._scheduler.now, self.history.counts
+    def _draw_change(self) -> tuple[str, str, _UserVersion]:
+        rng, now, counts = self.rng, self.now, self.counts
         if counts["changes"] >= self._open_for_changes and not counts["first passwords"]:
-            line = f"ACL SETUSER default >{ADMIN_PASSWORD}"
-            return "default", line, UserVersion((ADMIN_PASSWORD,), ALL_RIGHTS, now)
+            line = f"ACL SETUSER default >{_ADMIN_PASSWORD}"
+            return "default", line, _UserVersion((_ADMIN_PASSWORD,), _ALL_RIGHTS, now)
         name = rng.choice(_NAMES)
         if rng.random() < _DELETIONS:
-            return name, f"ACL DELUSER {name}", UserVersion(sent_at=now)
-        password = rng.choice([f"word-{now}", *self.history.recent_passwords(name)[-2:]])
-        rights = rng.sample(sorted(ALL_RIGHTS), rng.randint(0, len(ALL_RIGHTS)))
+            return name, f"ACL DELUSER {name}", _UserVersion(sent_at=now)
+        password = rng.choice([f"word-{now}", *self._history.recent_passwords(name)[-2:]])
+        rights = rng.sample(sorted(_ALL_RIGHTS), rng.randint(0, len(_ALL_RIGHTS)))
         switch = rng.choice(("on", "on", "on", "on", "off"))
         line = " ".join([f"ACL SETUSER {name} reset {switch} >{password} +@all", *rights])
-        return name, line, UserVersion((password,) * (switch == "on"), frozenset(rights), now)
+        return name, line, _UserVersion((password,) * (switch == "on"), frozenset(rights), now)
 
-    def visit(self, address: str) -> Script:
+    def _visit(self, address: str) -> Script:
         """Logs in with a password that is or was right, or not at all, and reads and writes."""
-        rng, history, begun = self._rng, self.history, self._scheduler.now
+        rng, history, begun = self.rng, self._history, self.now
         name = rng.choice((*_NAMES, *_NAMES, "default"))
         passwords = (
-            ["", "any", ADMIN_PASSWORD] if name == "default" else history.recent_passwords(name)
+            ["", "any", _ADMIN_PASSWORD] if name == "default" else history.recent_passwords(name)
         )
         visit = UserConnection(
             name, rng.choice(passwords or ["any"]), begun, self._logins.knows_users(address)
         )
         if visit.password and (code := _code((yield [f"AUTH {name} {visit.password}"]))) != "OK":
             self._failed_logins += 1
-            history.check_reply(visit, frozenset(), code, begun=begun, now=self._scheduler.now)
+            history.check_reply(visit, frozenset(), code, begun=begun, now=self.now)
             return
         while rng.random() > _RECONNECTS:
             calls = [self._draw_call() for _ in range(rng.choice((1, 1, 3)))]
-            begun = self._scheduler.now
+            begun = self.now
             replies = iter((yield [line for call in calls for line in call.lines]))
             for call in calls:
                 own = list(islice(replies, len(call.lines)))
                 code = _code(own)
-                history.check_reply(visit, call.needed, code, begun=begun, now=self._scheduler.now)
+                history.check_reply(visit, call.needed, code, begun=begun, now=self.now)
                 is_split = call.lines[0] == "MULTI" and own[0] != b"OK"
                 if call.element and not is_split:
                     history.note_append(call.element, code)
             yield _CALL_PAUSE_US
 
     def _draw_call(self) -> _GuardedCall:
-        read, written = self._rng.choices(GUARDED_KEYS, k=2)
+        read, written = self.rng.choices(_GUARDED_KEYS, k=2)
         reads, writes = frozenset({f"%R~{read}"}), frozenset({f"%W~{written}"})
         element = f"element-{next(self._numbers)}"
         get, append = f"GETRANGE {read} 0 0", f"APPEND {written} {element}\n"
-        return self._rng.choice(
+        return self.rng.choice(
             (
                 _GuardedCall([get], reads),
                 _GuardedCall([f"QUORATE.READ {read}"], reads),

@@ -4,9 +4,7 @@
 programs are generators instead of threads or tasks. An error that no fault explains fails the run.
 """
 
-import random
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, TypeVar
@@ -14,7 +12,7 @@ from typing import Any, TypeVar
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import integer
-from quorate.client.core.clerk.transactions import TransactionRun, read_types
+from quorate.client.core.clerk.transactions import TransactionRun
 from quorate.client.core.clerk.waiting import WaitingStates, result_of
 from quorate.client.core.errors import (
     ClerkError,
@@ -35,12 +33,11 @@ from quorate.client.core.outages import OutageWatch
 from quorate.client.core.pipelines.steps import StepResult, Steps
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NumberedWrite
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.process import ClientProcess
 from quorate.testing.simulator.machines.scheduler import ServerClock
-from quorate.testing.simulator.settings import RunOptions, draw_client_settings
+from quorate.testing.simulator.settings import draw_client_settings
 from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.base import Workload
 from quorate.testing.simulator.workloads.client_drivers import ClerkDriver, OnResult, RedisLink
 
 Result = TypeVar("Result")
@@ -68,30 +65,10 @@ _CAUSED_BY_FAULTS = frozenset(
 )
 
 
-class CoordinationRun:
-    """The surroundings of the clients in one run.
+class CoordinationRun(Workload):
+    """The part of `CoordinationWorkload` that its clients use."""
 
-    Attributes:
-        counts: how often each event happened, by name.
-        writes: how many numbered writes have begun.
-    """
-
-    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
-        self.cluster = cluster
-        self.scheduler = cluster.scheduler
-        self.dial = dial
-        self.options = options
-        self.rng = random.Random(f"coordination of {options.seed}")
-        self.counts = Counter[str]()
-        self.writes = 0
-
-    @property
-    def now(self) -> int:
-        return self.scheduler.now
-
-    def begin_write(self) -> NumberedWrite:
-        self.writes += 1
-        return NumberedWrite(self.writes, self.now)
+    name = "coordination"
 
     def record(self, write: NumberedWrite, program: Program[object]) -> Program[ClerkError | None]:
         """Runs the calls of a write, and records its outcome. Returns its error, if any."""
@@ -132,15 +109,11 @@ def numbers_in(reply: object) -> list[int]:
     return [int(each) for each in reply]
 
 
+# ---------------------------------------------------------------------- as `Clerk.transaction`
+
+
 def push_number(transaction: TransactionRun, key: bytes, number: int) -> None:
     transaction.change(Operation((b"RPUSH", key, b"%d" % number), True, integer, (key,), b"list"))
-
-
-def check_requirements(transaction: TransactionRun) -> Program[None]:
-    for requirement in transaction.requirements:
-        transaction.watch((yield read_types(transaction.keys_to_watch(requirement))))
-        if (error := (yield requirement)) is not None:
-            raise error
 
 
 def commit(transaction: TransactionRun) -> Program[bool]:
@@ -148,6 +121,8 @@ def commit(transaction: TransactionRun) -> Program[bool]:
     operation = transaction.commit()
     return operation is None or (yield from call(operation))
 
+
+# ---------------------------------------------------------------------- processes
 
 _CLOCK_RATES = (905, 905, 1000, 1095)
 """In permille. With the drift of the nodes, the extremes nearly use up the margin of a lease."""
@@ -162,17 +137,14 @@ _CRASHES = 0.3
 
 
 class SimulatedClerk:
-    """Executes operations and programs. One call at a time may be a blocking command.
-
-    Attributes:
-        process: its process, with the clock that its cores see.
-    """
+    """Executes operations and programs. One call at a time may be a blocking command."""
 
     def __init__(self, run: CoordinationRun) -> None:
         rng, servers = run.rng, tuple(run.cluster.addresses)
         start, rate = rng.randrange(_LATEST_START_US), rng.choice(_CLOCK_RATES)
         clock = ServerClock(run.scheduler, start=start, rate_permille=rate)
         self.process = process = ClientProcess(run.scheduler, clock, run.dial)
+        """Its process, with the clock that its cores see."""
         self._rng = rng
         self._settings = settings = draw_client_settings(rng, run.options).clerk
         self._timeout_us = rng.choice(_TIMEOUTS_US)
@@ -327,13 +299,10 @@ class CrashingClient(ABC):
 
 
 class WatchingClient(CrashingClient):
-    """Goes on after `stop`, until it is killed.
-
-    Attributes:
-        progress: the last position or token that it has seen.
-    """
+    """Goes on after `stop`, until it is killed."""
 
     progress = 0
+    """The last position or token that it has seen."""
 
     @property
     def is_idle(self) -> bool:

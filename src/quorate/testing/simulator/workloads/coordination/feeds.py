@@ -41,6 +41,8 @@ from quorate.testing.simulator.workloads.coordination.base import (
 )
 from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
 
+# ---------------------------------------------------------------------- the check
+
 Values = dict[bytes, int]
 """For each key, the number of the write that has set it."""
 
@@ -55,27 +57,19 @@ class RecordedChange(NamedTuple):
 
 
 class TrueChange(NamedTuple):
-    """An entry of the feed that is never trimmed.
-
-    Attributes:
-        change: what readers must get.
-        key: the key that has changed.
-        write: the number of the write whose value the key has afterwards; None if it is gone.
-        log_index: the entry of the log that has caused it.
-    """
+    """An entry of the feed that is never trimmed."""
 
     change: RecordedChange
+    """What readers must get."""
     key: bytes
     write: int | None
+    """The number of the write whose value the key has afterwards; None if it is gone."""
     log_index: int
+    """The entry of the log that has caused it."""
 
 
 class RecordedReader(msgspec.Struct):
-    """The changes that a reader has received between two positions.
-
-    Attributes:
-        too_old_at: how many log entries were committed when it was told that it is too far behind.
-    """
+    """The changes that a reader has received between two positions."""
 
     name: str
     prefix: bytes
@@ -83,45 +77,35 @@ class RecordedReader(msgspec.Struct):
     position: int
     changes: list[RecordedChange] = []
     too_old_at: int | None = None
+    """How many log entries were committed when it was told that it is too far behind."""
 
 
 class RecordedListing(NamedTuple):
-    """The values below a prefix at a position, according to a listing, a mirror or a read.
-
-    Attributes:
-        unix_ms: the Unix time of the latest applied entry when the client had the values.
-    """
+    """The values below a prefix at a position, according to a listing, a mirror or a read."""
 
     name: str
     prefix: bytes
     position: int
     values: Values
     unix_ms: int
+    """The Unix time of the latest applied entry when the client had the values."""
 
 
 class FeedHistory:
-    """The writes below the prefix of a feed, and all that was read from the feed.
-
-    Attributes:
-        max_length: how many changes the readers' feed keeps.
-        writes: by number; each sets one key.
-        deadlines_ms: by number, the earliest Unix time at which a write's key can expire.
-    """
+    """The writes below the prefix of a feed, and all that was read from the feed."""
 
     def __init__(self, max_length: int) -> None:
         self.max_length = max_length
+        """How many changes the readers' feed keeps."""
         self.writes: dict[int, NumberedWrite] = {}
+        """By number; each sets one key."""
         self.deadlines_ms: dict[int, int] = {}
+        """By number, the earliest Unix time at which a write's key can expire."""
         self.readers: list[RecordedReader] = []
         self.listings: list[RecordedListing] = []
 
     def check(self, changes: list[TrueChange], final: Values) -> None:
-        """Raises `HistoryError` unless everything agrees with the true changes.
-
-        Args:
-            changes: all entries of the feed that is never trimmed.
-            final: the data at the end.
-        """
+        """Raises `HistoryError` unless everything agrees with the true changes and final data."""
         self._check_complete(changes, final)
         records: list[RecordedReader | RecordedListing] = [*self.readers, *self.listings]
         for record in records:
@@ -187,6 +171,8 @@ def _replay(changes: list[TrueChange]) -> Values:
     return {key: write for key, write in last.items() if write is not None}
 
 
+# ---------------------------------------------------------------------- the clients
+
 _PREFIX = b"watched:"
 _UNTRIMMED_PREFIX = b"watch"
 """Its feed has the same changes. Readers choose the narrower feed, and consumers this one."""
@@ -211,14 +197,11 @@ _READER_PAUSES_US = (_SHORT_PAUSE_US, _SHORT_PAUSE_US, 4 * PAUSE_US)
 
 
 class Feeds:
-    """The two feeds of a run, and the record of their use.
-
-    Attributes:
-        is_created: whether both exist. Until then, no client reads or writes.
-    """
+    """The two feeds of a run, and the record of their use."""
 
     def __init__(self, run: CoordinationRun, unix_time: UnixTimeCheck) -> None:
         self.is_created = False
+        """Whether both exist. Until then, no client reads or writes."""
         self.history = FeedHistory(run.rng.choice(_MAX_LENGTHS))
         self._run = run
         self._unix_time = unix_time

@@ -12,7 +12,7 @@ from itertools import count, permutations
 import msgspec
 
 from quorate.client.core.clerk.deadlines import deadline_after
-from quorate.client.core.clerk.transactions import TransactionRun
+from quorate.client.core.clerk.transactions import TransactionRun, read_types
 from quorate.client.core.coordination.contender import Contender, ContenderState, LockTerms
 from quorate.client.core.coordination.keeper import (
     Acquired,
@@ -45,38 +45,33 @@ from quorate.testing.simulator.workloads.coordination.base import (
     SimulatedClerk,
     WatchingClient,
     call,
-    check_requirements,
     commit,
     numbers_in,
     push_number,
 )
 
+# ---------------------------------------------------------------------- the check
+
 
 class RecordedClaim(msgspec.Struct, eq=False):
-    """One attempt to acquire the lock, up to its release.
-
-    Attributes:
-        name: unique; in an election, the value of the leader.
-        begun: when the attempt began.
-        queued: when the contender learnt of its last arrival in the queue.
-        granted: when it learnt that it holds the lock.
-        token: the token that it got then.
-        released: when its release was acknowledged.
-    """
+    """One attempt to acquire the lock, up to its release."""
 
     name: str
+    """Unique; in an election, the value of the leader."""
     begun: int
     queued: int = NEVER
+    """When the contender learnt of its last arrival in the queue."""
     granted: int = NEVER
+    """When it learnt that it holds the lock."""
     token: int = 0
     released: int = NEVER
+    """When its release was acknowledged."""
 
 
 class LockHistory:
     """The claims on one lock, and the writes that required it.
 
     Args:
-        name: names the lock in errors.
         places: how many may hold it at a time.
     """
 
@@ -145,17 +140,15 @@ class LockHistory:
                 raise HistoryError(f"{self.name}: one of {holders} has written with a lost lock")
 
 
-LockResult = Standing | int | ClerkError
+# ---------------------------------------------------------------------- the keeper
+
+_LockResult = Standing | int | ClerkError
 
 
-class SimulatedKeeper:
-    """Makes the keeper's calls, and keeps its subscription and its timer.
+class _SimulatedKeeper:
+    """Drives a `LeaseKeeper` as `client.clerk.locks.driver` does: calls, subscription and timer.
 
-    Args:
-        client_id: the unique name of the process.
-        clerk: makes the calls.
-        on_event: receives each event of a contender.
-        on_result: sees each result before the keeper does.
+    `on_result` sees each result before the keeper does.
     """
 
     def __init__(
@@ -164,7 +157,7 @@ class SimulatedKeeper:
         clerk: SimulatedClerk,
         *,
         on_event: Callable[[LockEvent], None],
-        on_result: Callable[[LockCall, LockResult], None],
+        on_result: Callable[[LockCall, _LockResult], None],
     ) -> None:
         self._keeper = LeaseKeeper(client_id)
         self._clerk = clerk
@@ -204,7 +197,7 @@ class SimulatedKeeper:
             self._keeper.wake(self._process.now)
             self._turn()
 
-    def _answered(self, call: LockCall, result: LockResult) -> None:
+    def _answered(self, call: LockCall, result: _LockResult) -> None:
         self._on_result(call, result)
         self._keeper.answered(call, result, self._process.now)
         self._turn()
@@ -219,6 +212,8 @@ class SimulatedKeeper:
                 self._keeper.subscribed(self._process.now)
         self._turn()
 
+
+# ---------------------------------------------------------------------- the clients
 
 _PLACES = {"lock": 1, "semaphore": 2, "election": 1}
 _TTLS_US = (300_000, 300_000, 1_000_000)
@@ -235,12 +230,7 @@ _CLAIMS_PER_PROCESS = 2
 
 
 class Locks:
-    """The histories of the locks that a run uses: the election, and one more.
-
-    Attributes:
-        histories: those of both.
-        election: that of the election.
-    """
+    """The histories of the locks that a run uses: the election, and one more."""
 
     def __init__(self, run: CoordinationRun) -> None:
         self._run = run
@@ -293,6 +283,13 @@ class _Attempt(msgspec.Struct):
             resume(is_acquired)
 
 
+def _check_requirements(transaction: TransactionRun) -> Program[None]:
+    for required in transaction.requirements:
+        transaction.watch((yield read_types(transaction.keys_to_watch(required))))
+        if (error := (yield required)) is not None:
+            raise error
+
+
 class _LockProcess:
     """One process with its keeper. It records what happens to its contenders."""
 
@@ -304,12 +301,12 @@ class _LockProcess:
         self._locks = locks
         self._process = clerk.process
         self._attempts: dict[Contender, _Attempt] = {}
-        self.keeper = SimulatedKeeper(
+        self.keeper = _SimulatedKeeper(
             self._name.encode(), clerk, on_event=self._note_event, on_result=self._note_result
         )
 
     def acquire(self, history: LockHistory, *, is_last: bool) -> Program[Contender | None]:
-        """Waits for a lock; returns its holder, or None if it has given up or failed."""
+        """Waits for a lock; returns its holder, or None after a timeout, cancellation or error."""
         rng, name = self._run.rng, self._locks.new_name(self._name)
         ttl_us = _LAST_TTL_US if is_last else rng.choice(_TTLS_US)
         contender = Contender(self._locks.terms(history, name, ttl_us))
@@ -351,7 +348,7 @@ class _LockProcess:
             transaction = TransactionRun()
             transaction.require(requirement(contender))
             push_number(transaction, _journal(self._attempts[contender].history), write.number)
-            yield from check_requirements(transaction)
+            yield from _check_requirements(transaction)
             if self._run.rng.random() < _EARLY_RELEASES:
                 self.keeper.release(contender)
                 yield PAUSE_US
@@ -360,7 +357,7 @@ class _LockProcess:
                 return
             self._run.counts["fenced writes in conflict"] += 1
 
-    def _note_result(self, lock_call: LockCall, result: LockResult) -> None:
+    def _note_result(self, lock_call: LockCall, result: _LockResult) -> None:
         """Notes a release, or an arrival in the queue. A waiter arrives again after its lease."""
         if isinstance(result, OutOfMemoryError):
             raise HistoryError(f"a full cluster has refused {lock_call}")

@@ -4,15 +4,19 @@ Some runs fill the cluster now and then, and work off a backlog as the libraries
 producer may get `OOM`. A worker never may, and neither may the contenders of `locks`.
 """
 
-from collections import Counter
 from collections.abc import Callable, Iterator
 
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply
-from quorate.testing.simulator.cluster import address_of
+from quorate.testing.simulator.cluster import SimulatedCluster, address_of
+from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import Script, ScriptedClient
+from quorate.testing.simulator.workloads.base import (
+    Script,
+    ScriptedClient,
+)
 from quorate.testing.simulator.workloads.coordination.base import (
     PAUSE_US,
     CoordinationRun,
@@ -42,59 +46,50 @@ _CONTENDERS = 3
 _MEMORY_IN_KEYS = 200
 
 
-class CoordinationMix:
-    """The clients and their checks.
-
-    Attributes:
-        clients: by name; none is started yet.
-    """
-
-    def __init__(self, run: CoordinationRun, unix_time: UnixTimeCheck) -> None:
-        self._run = run
-        self._locks, self._feeds = locks, feeds = Locks(run), Feeds(run, unix_time)
-        self._observer = ElectionObserver("observer-0", run, locks)
+class CoordinationWorkload(CoordinationRun):
+    def __init__(
+        self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, unix_time: UnixTimeCheck
+    ) -> None:
+        super().__init__(cluster, dial, options)
+        self._locks, self._feeds = locks, feeds = Locks(self), Feeds(self, unix_time)
+        self._observer = ElectionObserver("observer-0", self, locks)
         self._readers: list[WatchingClient] = [
-            *[ChangeReader(f"feed-reader-{number}", run, feeds) for number in range(2)],
-            MirrorClient("mirror-0", run, feeds),
+            *[ChangeReader(f"feed-reader-{number}", self, feeds) for number in range(2)],
+            MirrorClient("mirror-0", self, feeds),
         ]
-        self._consumers = [ConsumingClient(f"feed-consumer-{n}", run, feeds) for n in range(2)]
-        clients: list[CrashingClient] = [
-            *[ContendingClient(f"contender-{n}", run, locks) for n in range(_CONTENDERS)],
-            *[FeedWriter(f"feed-writer-{number}", run, feeds) for number in range(2)],
+        self._consumers = [ConsumingClient(f"feed-consumer-{n}", self, feeds) for n in range(2)]
+        self._crashing: list[CrashingClient] = [
+            *[ContendingClient(f"contender-{n}", self, locks) for n in range(_CONTENDERS)],
+            *[FeedWriter(f"feed-writer-{number}", self, feeds) for number in range(2)],
             self._observer,
             *self._readers,
             *self._consumers,
         ]
-        self.clients = {client.name: client for client in clients}
+        self.clients = {client.name: client for client in self._crashing}
+        if options.has_backlog:
+            backlog = _Backlog(self)
+            self.clients["backlog-limit"] = self.scripted(backlog.limit_memory)
+            self.clients["backlog-producer"] = self.scripted(backlog.produce)
+            self.clients["backlog-worker"] = self.scripted(backlog.work)
         self._has_memory_limit = True  # other clients may have set one
         self._last_step = ""
 
     def wind_down(self, members: list[SimulatedServer]) -> Iterator[Callable[[], str]]:
-        """Takes the last steps in a healthy cluster; yields what to wait for after each.
-
-        Contenders and writers have ended, but readers and observers go on. Each function describes
-        a problem, or returns an empty text.
-        """
-        run = self._run
-        administrator = ScriptedClient(
-            self._remove_memory_limit,
-            servers=[address_of(member.id) for member in members],
-            dial=run.dial,
-            scheduler=run.scheduler,
-            rng=run.rng,
-        )
+        """Gives readers and observers a last change and a last leader, and then ends them."""
+        setup = self.setup([address_of(member.id) for member in members])
+        administrator = ScriptedClient(setup, self._remove_memory_limit)
         administrator.start()
         yield lambda: "maxmemory cannot be changed" if self._has_memory_limit else ""
         administrator.stop()
-        last = SimulatedClerk(run)
+        last = SimulatedClerk(self)
         last.run(self._work_last(last))
         yield lambda: self._last_step
         yield lambda: self._describe_lag(members[0])
         last.process.kill()
-        for client in self.clients.values():
+        for client in self._crashing:
             client.kill()
-        end = self._run.now + PAUSE_US
-        yield lambda: "requests are still under way" if self._run.now < end else ""
+        end = self.now + PAUSE_US
+        yield lambda: "requests are still under way" if self.now < end else ""
 
     def _remove_memory_limit(self, _address: str) -> Script:
         """Its client runs it again and again, but the log has to come to rest."""
@@ -104,12 +99,12 @@ class CoordinationMix:
 
     def _work_last(self, clerk: SimulatedClerk) -> Program[None]:
         self._last_step = "the last write is refused"
-        while not (yield from self._run.attempt(self._feeds.create())):
+        while not (yield from self.attempt(self._feeds.create())):
             yield PAUSE_US
         while (yield from self._feeds.write()) is not None:
             yield PAUSE_US
         self._last_step = "a lock is not granted, though all its contenders have left or died"
-        yield from hold_all(self._run, self._locks, clerk)
+        yield from hold_all(self, self._locks, clerk)
         self._last_step = ""
 
     def _describe_lag(self, member: SimulatedServer) -> str:
@@ -120,28 +115,24 @@ class CoordinationMix:
         goals = [(client, position) for client in (*self._readers, *self._consumers)]
         goals.append((self._observer, max(self._locks.election.tokens)))
         for client, goal in goals:
-            if client.progress < goal and client.name not in self._run.options.without:
+            if client.progress < goal and client.name not in self.options.without:
                 return f"{client.name} stays at {client.progress}, and does not reach {goal}"
         return ""
 
     def check(self, node: Node) -> None:
-        """Compares a node's final state with all that the clients have seen."""
         self._locks.check(node)
-        has_consumer = any(each.name not in self._run.options.without for each in self._consumers)
+        has_consumer = any(each.name not in self.options.without for each in self._consumers)
         self._feeds.check(node, has_consumer=has_consumer)
 
     @property
-    def counts(self) -> Counter[str]:
-        """How often each event happened, by name."""
-        return self._run.counts
-
-    @property
     def memory_in_keys(self) -> int:
-        """The memory of the data and of a Lua state, as an equivalent number of keys."""
-        return _MEMORY_IN_KEYS + self._run.writes
+        """For the data and a Lua state."""
+        return _MEMORY_IN_KEYS + self.writes + 2 * _MAX_JOBS * self.options.has_backlog
 
 
-MAX_JOBS = 40
+# ---------------------------------------------------------------------- the backlog
+
+_MAX_JOBS = 40
 _JOB_BYTES = 200
 _ROOM_BYTES = (-1_000_000, -1_000_000, -3_000, 1_000)
 _LIMIT_PAUSE_US = 15 * PAUSE_US
@@ -152,7 +143,7 @@ _TAKE = (
 _FINISH = "return(redis.call('DEL',KEYS[1],KEYS[2]))"
 
 
-class Backlog:
+class _Backlog:
     """The scripts of an operator, a producer and a worker."""
 
     def __init__(self, run: CoordinationRun) -> None:
@@ -173,8 +164,8 @@ class Backlog:
         job = f"{self._jobs:x<{_JOB_BYTES}}"
         pushed, *_ = yield [
             f"LPUSH backlog:list {job} {job} {job}",
-            f"LTRIM backlog:list 1 {MAX_JOBS}",
-            f"XADD backlog:stream MAXLEN {MAX_JOBS} * job {job}",
+            f"LTRIM backlog:list 1 {_MAX_JOBS}",
+            f"XADD backlog:stream MAXLEN {_MAX_JOBS} * job {job}",
         ]
         is_stopped = isinstance(pushed, ErrorReply) and pushed.code == "OOM"
         self._run.counts["producers stopped"] += is_stopped

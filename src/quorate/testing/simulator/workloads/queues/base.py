@@ -1,19 +1,16 @@
 """What the clients of `--queues` share: the meaning of errors, and a connection that listens."""
 
-import random
-from abc import ABC, abstractmethod
-from collections import Counter
+from abc import abstractmethod
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NumberedWrite
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.machines.network import ClientStream, Dial
-from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.machines.network import ClientStream
 from quorate.testing.simulator.violations import HistoryError
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
+from quorate.testing.simulator.workloads.base import ConnectingClient, Workload
+from quorate.wire.resp_client import ReceivedReply, encode_command
 
 PAUSE_US = 100_000
 """The longest pause between two calls of a client."""
@@ -36,32 +33,10 @@ def error_code(reply: object) -> str:
     return str(reply).partition(" ")[0] if isinstance(reply, ErrorReply | Exception) else ""
 
 
-class QueueRun:
-    """The surroundings of the clients in one run.
+class QueueRun(Workload):
+    """The part of `QueueWorkload` that its clients use."""
 
-    Attributes:
-        counts: how often each event happened, by name.
-        writes: how many numbered writes have begun.
-        may_fill_memory: whether all clients of the run expect `OOM`.
-    """
-
-    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
-        self.cluster = cluster
-        self.scheduler = cluster.scheduler
-        self.dial = dial
-        self.rng = random.Random(f"queues of {options.seed}")
-        self.counts = Counter[str]()
-        self.writes = 0
-        self.may_fill_memory = options.may_fill_memory
-        self._has_upgrade = options.upgrade
-
-    @property
-    def now(self) -> int:
-        return self.scheduler.now
-
-    def begin_write(self) -> NumberedWrite:
-        self.writes += 1
-        return NumberedWrite(self.writes, self.now)
+    name = "queues"
 
     def end_write(self, write: NumberedWrite, reply: object) -> None:
         if error_code(reply):
@@ -78,7 +53,7 @@ class QueueRun:
         code = error_code(reply)
         if not code or code in _UNKNOWN:
             return False
-        is_too_early = self._has_upgrade and code == "ERR"
+        is_too_early = self.options.upgrade and code == "ERR"
         if code in _REFUSALS or is_too_early or "raise maxmemory" in str(reply):
             return True
         raise HistoryError(f"a call was answered {reply!r}")
@@ -92,41 +67,13 @@ _RECONNECTS_US = (10_000, PAUSE_US)
 """The longest pause between connections. A quick client meets nodes that replay their logs."""
 
 
-class ListeningClient(ABC):
-    """Has one connection at a time. After `stop` it keeps that one, and makes no other.
+class ListeningClient(ConnectingClient):
+    """A plain client that stays connected while nothing is answered, also after `stop`."""
 
-    Args:
-        run: the surroundings.
-        servers: the addresses from which it draws one for each connection.
-
-    Attributes:
-        address: of the present or last connection.
-    """
-
-    def __init__(self, run: QueueRun, servers: list[str]) -> None:
-        self.address = servers[0]
+    def __init__(self, run: QueueRun, servers: list[str] | None = None) -> None:
+        super().__init__(run.setup(servers))
         self._run = run
-        self._servers = servers
         self._reconnect_us = run.rng.choice(_RECONNECTS_US)
-        self._stream: ClientStream | None = None
-        self._parser = ReplyParser()
-        self._stopped = False
-
-    @property
-    def is_idle(self) -> bool:
-        return True
-
-    def start(self) -> None:
-        if not self._stopped:
-            self.address, self._parser = self._run.rng.choice(self._servers), ReplyParser()
-            self._stream = self._run.dial(self.address, self)
-
-    def stop(self) -> None:
-        self._stopped = True
-
-    def break_connection(self) -> None:
-        if self._stream is not None:
-            self._stream.close()
 
     def _send(self, *lines: str) -> None:
         assert self._stream is not None

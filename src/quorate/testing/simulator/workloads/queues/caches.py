@@ -28,14 +28,11 @@ _CACHE_PAUSE_US = 60_000
 
 
 class Counters:
-    """The keys that clients track. They only grow.
-
-    Attributes:
-        known: the highest value that a reply has shown, by key.
-    """
+    """The keys that clients track. They only grow."""
 
     def __init__(self, run: QueueRun) -> None:
         self.known = dict.fromkeys(_COUNTERS, 0)
+        """The highest value that a reply has shown, by key."""
         self._run = run
 
     def draw_increment(self) -> DrawnCall:
@@ -49,19 +46,16 @@ class Counters:
 
 
 class _TrackedRead(NamedTuple):
-    """A command of a tracking client.
-
-    Attributes:
-        is_local: whether the node answers it from its own state. `QUORATE.EXEC` is always a write,
-            so a follower may pass on the leader's reply before it has applied the entry.
-        known: `Counters.known` when it was sent.
-        applied: the values that the node was known to have applied by then.
-    """
+    """A command of a tracking client."""
 
     key: str
     is_local: bool
+    """Whether the node answers it from its own state. `QUORATE.EXEC` is always a write, so a
+    follower may pass on the leader's reply before it has applied the entry."""
     known: dict[str, int]
+    """`Counters.known` when it was sent."""
     applied: dict[str, int]
+    """The values that the node was known to have applied by then."""
 
 
 class TrackingClient(ListeningClient):
@@ -72,7 +66,7 @@ class TrackingClient(ListeningClient):
     """
 
     def __init__(self, run: QueueRun, counters: Counters) -> None:
-        super().__init__(run, run.cluster.addresses)
+        super().__init__(run)
         self._counters = counters
         self._cache: dict[str, int] = {}
         self._applied = dict(counters.known)

@@ -33,35 +33,30 @@ from quorate.testing.simulator.workloads.queues.base import (
 )
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 
+# ---------------------------------------------------------------------- the check
+
 
 class RecordedPop(msgspec.Struct, eq=False):
-    """One blocking call that takes at most one job.
-
-    Attributes:
-        begun: when it was sent.
-        ended: when it was answered, or when nothing was left to do for it.
-        job: the job in its reply.
-        is_abandoned: whether it may have taken a job and put it back.
-        may_lose: whether it may have taken a job that is gone.
-    """
+    """One blocking call that takes at most one job."""
 
     begun: int
     ended: int = NEVER
+    """When it was answered, or when nothing was left to do for it."""
     job: int | None = None
+    """The job in its reply."""
     is_abandoned: bool = False
+    """Whether it may have taken a job and put it back."""
     may_lose: bool = False
+    """Whether it may have taken a job that is gone."""
 
 
-class JobHistory:
-    """The calls on one queue.
-
-    Attributes:
-        pushes: by job.
-    """
+class _JobHistory:
+    """The calls on one queue."""
 
     def __init__(self, key: str) -> None:
         self.key = key
         self.pushes: dict[int, NumberedWrite] = {}
+        """By job."""
         self.pops: list[RecordedPop] = []
 
     def check_popped(self, left: list[int]) -> int:
@@ -122,6 +117,8 @@ class JobHistory:
                     raise HistoryError(f"{self.key}: job {first} was overtaken by job {second}")
 
 
+# ---------------------------------------------------------------------- the clients
+
 _TIMEOUTS_S = ("0", "0", "0.001", "0.03", "0.3")
 _LEAVES = (0.0, 0.2, 0.5)
 """The share of calls during which a worker closes its connection; each worker draws one."""
@@ -129,28 +126,25 @@ _LEAVES_WITHIN_US = (2_000, 20_000, 200_000)
 
 
 class JobQueue(NamedTuple):
-    """The commands on one queue.
-
-    Attributes:
-        push: a format for the job.
-        pop: lacks its timeout.
-        read: answers the jobs in the order of the pops, or reversed if `is_reversed`.
-        target: the list to which a pop moves its job; empty if it removes the job.
-    """
+    """The commands on one queue."""
 
     key: str
     push: str
+    """A format for the job."""
     pop: str
+    """Lacks its timeout."""
     read: str
+    """Answers the jobs in the order of the pops, or reversed if `is_reversed`."""
     is_reversed: bool = False
     target: str = ""
+    """The list to which a pop moves its job; empty if it removes the job."""
 
     def job_in(self, reply: Any) -> int | None:  # noqa: ANN401 - a reply
         """Returns the job in a reply to `pop` that is no error."""
         return None if reply is None else int(reply if self.target else reply[1])
 
 
-PLAIN_QUEUES = (
+_PLAIN_QUEUES = (
     JobQueue("head", "RPUSH head {0}", "BLPOP empty head", "LRANGE head 0 -1"),
     JobQueue("tail", "LPUSH tail {0}", "BRPOP tail", "LRANGE tail 0 -1", is_reversed=True),
     JobQueue("sorted", "ZADD sorted {0} {0}", "BZPOPMIN sorted", "ZRANGE sorted 0 -1"),
@@ -163,19 +157,16 @@ SESSION_QUEUE = JobQueue("once", "RPUSH once {0}", "BLPOP once", "LRANGE once 0 
 
 
 class JobQueues:
-    """The queues of one run. It has only some of the plain ones, so that workers compete.
-
-    Attributes:
-        plain_queues: the queues that all workers share.
-        watched: the plain calls for which a node may still take or put back a job.
-    """
+    """The queues of one run. It has only some of the plain ones, so that workers compete."""
 
     def __init__(self, run: QueueRun) -> None:
-        self.plain_queues = run.rng.sample(PLAIN_QUEUES, run.rng.choice((1, 2, 2)))
+        self.plain_queues = run.rng.sample(_PLAIN_QUEUES, run.rng.choice((1, 2, 2)))
+        """The queues that all workers share."""
         self.queues = [*self.plain_queues, SESSION_QUEUE]
         self.watched: list[WatchedPop] = []
+        """The plain calls for which a node may still take or put back a job."""
         self._run = run
-        self._histories = {queue: JobHistory(queue.key) for queue in self.queues}
+        self._histories = {queue: _JobHistory(queue.key) for queue in self.queues}
 
     def draw_push(self, queue: JobQueue | None = None) -> DrawnCall:
         queue, push = queue or self._run.rng.choice(self.queues), self._run.begin_write()
@@ -289,15 +280,12 @@ class WatchedPop:
 
 
 class PlainWorker(ListeningClient):
-    """Makes one blocking call after the other, on any server.
-
-    Attributes:
-        sleeps_on: the queue for which it waits without a timeout, if any.
-    """
+    """Makes one blocking call after the other, on any server."""
 
     def __init__(self, run: QueueRun, jobs: JobQueues) -> None:
-        super().__init__(run, run.cluster.addresses)
+        super().__init__(run)
         self.sleeps_on: JobQueue | None = None
+        """The queue for which it waits without a timeout, if any."""
         self._jobs = jobs
         self._leaves = run.rng.choice(_LEAVES)
         self._has_timeout = False
@@ -311,7 +299,7 @@ class PlainWorker(ListeningClient):
 
     def _pop(self) -> None:
         assert self._stream is not None
-        run, server = self._run, self._run.cluster.server_at(self.address)
+        run, server = self._run, self._run.cluster.server_at(self._address)
         if not server.is_up:
             return
         queue = run.rng.choice(self._jobs.plain_queues)

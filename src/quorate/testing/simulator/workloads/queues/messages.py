@@ -25,22 +25,20 @@ PATTERN = "news-*"
 """Matches all of `CHANNELS`."""
 
 
-class RecordedSubscription(msgspec.Struct, eq=False):
-    """One subscription on one connection.
+# ---------------------------------------------------------------------- the check
 
-    Attributes:
-        topic: one of `CHANNELS`, or `PATTERN`.
-        begun: when it was requested.
-        confirmed: when its confirmation arrived.
-        messages: the numbers of its messages, in the order of their arrival.
-        complete_at: when the last `PING` or `UNSUBSCRIBE` that has a reply was sent.
-    """
+
+class RecordedSubscription(msgspec.Struct, eq=False):
+    """One subscription on one connection."""
 
     topic: str
+    """One of `CHANNELS`, or `PATTERN`."""
     begun: int
     confirmed: int = NEVER
     messages: list[int] = []
+    """The numbers of its messages, in the order of their arrival."""
     complete_at: int = 0
+    """When the last `PING` or `UNSUBSCRIBE` that has a reply was sent."""
 
     def __str__(self) -> str:
         return f"the subscription to {self.topic} of {self.begun} us"
@@ -116,6 +114,8 @@ class MessageHistory:
         return topic in {PATTERN, self._channels[number]}
 
 
+# ---------------------------------------------------------------------- the clients
+
 _IN_SCRIPT = "EVAL redis.call('PUBLISH','{0}',{1})"
 _WAYS = (
     *["PUBLISH {0} {1}"] * 4,
@@ -163,15 +163,12 @@ class Messages:
 
 
 class PlainSubscriber(ListeningClient):
-    """Has one subscription at a time on one server. It sends `PING`, changes its topic, or leaves.
-
-    Attributes:
-        subscription: the present one, from its request to the confirmation of its end.
-    """
+    """Has one subscription at a time on one server. It pings, changes its topic, or leaves."""
 
     def __init__(self, run: QueueRun, messages: Messages, address: str) -> None:
         super().__init__(run, [address])
         self.subscription: RecordedSubscription | None = None
+        """The present one, from its request to the confirmation of its end."""
         self._messages = messages
         self._pause_us = run.rng.choice(_ACTION_PAUSES_US)
         self._prefix = ""

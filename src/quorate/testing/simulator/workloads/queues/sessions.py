@@ -1,6 +1,6 @@
 """Clients on the core that `quorate.Redis` and the Clerks use for waits and subscriptions.
 
-They never give up on a node's failure. So only a session that has lost a reply, or a cancellation
+They retry after each node's failure. So only a session that has lost a reply, or a cancellation
 during a long outage, leaves an outcome unknown; the program is then told.
 """
 
@@ -48,9 +48,7 @@ class SessionClient:
     """One connection of a pool, with one call at a time.
 
     Args:
-        run: the surroundings.
         cluster: shared with the other connections of the process.
-        draw_call: returns its next call.
     """
 
     def __init__(
@@ -112,17 +110,14 @@ class SessionClient:
 
 
 class SessionWorker(SessionClient):
-    """Waits for jobs and for entries of the stream, and cancels some of its pops.
-
-    Attributes:
-        sleeps_on: the queue for which it waits without a timeout, if any.
-    """
+    """Waits for jobs and for entries of the stream, and cancels some of its pops."""
 
     def __init__(
         self, name: str, run: QueueRun, cluster: KnownCluster, jobs: JobQueues, streams: Streams
     ) -> None:
         super().__init__(run, cluster, self._draw_wait)
         self.sleeps_on: JobQueue | None = None
+        """The queue for which it waits without a timeout, if any."""
         self._name = name
         self._jobs = jobs
         self._streams = streams
@@ -188,14 +183,11 @@ class SessionWorker(SessionClient):
 
 
 class SessionSubscriber:
-    """A subscription that moves between nodes. Each `MessageGap` begins a new record of it.
-
-    Attributes:
-        subscription: the record since the confirmation or the last gap.
-    """
+    """A subscription that moves between nodes. Each `MessageGap` begins a new record of it."""
 
     def __init__(self, run: QueueRun, cluster: KnownCluster, messages: Messages) -> None:
         self.subscription: RecordedSubscription | None = None
+        """The record since the confirmation or the last gap."""
         self._run = run
         self._messages = messages
         self._client = ClientState(cluster, None, run.rng)

@@ -29,6 +29,9 @@ Entries = dict[EntryId, int]
 """The numbers of entries by their ids, in the order of a reply."""
 
 
+# ---------------------------------------------------------------------- the check
+
+
 class _StreamRead(NamedTuple):
     """A reply that has all entries between two ids, and none that were trimmed before."""
 
@@ -40,20 +43,17 @@ class _StreamRead(NamedTuple):
 
 
 class StreamHistory:
-    """All calls on the stream.
-
-    Attributes:
-        additions: by number.
-        ids: the id of each entry that a reply has shown, by number.
-        kept_from: no trim has named an entry from this id on.
-        exact_consumers: the consumers that have got a reply to each of their reads.
-    """
+    """All calls on the stream."""
 
     def __init__(self) -> None:
         self.additions: dict[int, NumberedWrite] = {}
+        """By number."""
         self.ids: dict[int, EntryId] = {}
+        """The id of each entry that a reply has shown, by number."""
         self.kept_from: EntryId = (0, 0)
+        """No trim has named an entry from this id on."""
         self.exact_consumers: set[str] = set()
+        """The consumers that have got a reply to each of their reads."""
         self._ranges: list[_StreamRead] = []
         self._consumers: dict[EntryId, str] = {}
         self._acknowledged: set[EntryId] = set()
@@ -137,6 +137,8 @@ class StreamHistory:
             if is_due and is_wanted and entry_id not in read.entries:
                 raise HistoryError(f"the read that ended at {read.ended} us has missed {entry_id}")
 
+
+# ---------------------------------------------------------------------- the clients
 
 CREATE_GROUP = "XGROUP CREATE events group 0 MKSTREAM"
 

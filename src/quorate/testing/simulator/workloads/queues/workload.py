@@ -8,9 +8,14 @@ from quorate.client.core.pipelines.known_cluster import KnownCluster
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NEVER
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
-from quorate.testing.simulator.workloads.appends import Client
-from quorate.testing.simulator.workloads.base import Script, ScriptedClient
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.workloads.base import (
+    Client,
+    Script,
+)
 from quorate.testing.simulator.workloads.queues.base import (
     PAUSE_US,
     RECONNECTS,
@@ -45,40 +50,34 @@ _MEMORY_IN_KEYS = 200 + 2 * CACHED_KEYS
 Members = list[SimulatedServer]
 
 
-class QueueMix:
-    """The clients and their checks.
-
-    Attributes:
-        clients: by name; none is started yet.
-    """
-
-    def __init__(self, run: QueueRun) -> None:
-        self._run = run
-        self._jobs, self._messages = jobs, messages = JobQueues(run), Messages(run)
-        self._streams, self._counters = streams, counters = Streams(run), Counters(run)
-        addresses = run.cluster.addresses
+class QueueWorkload(QueueRun):
+    def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
+        super().__init__(cluster, dial, options)
+        self._jobs, self._messages = jobs, messages = JobQueues(self), Messages(self)
+        self._streams, self._counters = streams, counters = Streams(self), Counters(self)
+        addresses = cluster.addresses
         known = KnownCluster(tuple(addresses))
-        self._workers = [PlainWorker(run, jobs) for _ in range(_WORKERS)]
+        self._workers = [PlainWorker(self, jobs) for _ in range(_WORKERS)]
         self._session_workers = [
-            SessionWorker(f"session-{number}", run, known, jobs, streams) for number in range(2)
+            SessionWorker(f"session-{number}", self, known, jobs, streams) for number in range(2)
         ]
-        self._subscribers = [PlainSubscriber(run, messages, address) for address in addresses]
-        self._session_subscriber = SessionSubscriber(run, known, messages)
-        self._trackers = [TrackingClient(run, counters) for _ in range(2)]
+        self._subscribers = [PlainSubscriber(self, messages, address) for address in addresses]
+        self._session_subscriber = SessionSubscriber(self, known, messages)
+        self._trackers = [TrackingClient(self, counters) for _ in range(2)]
         self._has_written_last = False
-        self._last_writer = self._scripted(self._write_last)
-        evicts = run.rng.random() < _EVICTS and run.may_fill_memory
+        self._last_writer = self.scripted(self._write_last)
+        evicts = self.rng.random() < _EVICTS and options.may_fill_memory
         kinds: dict[str, list[Client]] = {
-            "producer": [self._scripted(self._produce) for _ in range(2)],
-            "session-producer": [SessionClient(run, known, self._draw_write)],
+            "producer": [self.scripted(self._produce) for _ in range(2)],
+            "session-producer": [SessionClient(self, known, self._draw_write)],
             "worker": [*self._workers],
             "session-worker": [*self._session_workers],
             "subscriber": [*self._subscribers],
             "session-subscriber": [self._session_subscriber],
-            "consumer": [self._scripted(partial(streams.consume, name)) for name in ("a", "b")],
-            "follower": [self._scripted(streams.follow)],
+            "consumer": [self.scripted(partial(streams.consume, name)) for name in ("a", "b")],
+            "follower": [self.scripted(streams.follow)],
             "tracker": [*self._trackers],
-            "cache": [self._scripted(partial(fill_cache, run))] * evicts,
+            "cache": [self.scripted(partial(fill_cache, self))] * evicts,
         }
         self.clients = {
             f"{kind}-{number}": client
@@ -86,22 +85,15 @@ class QueueMix:
             for number, client in enumerate(clients)
         }
 
-    def _scripted(self, script: Callable[[str], Script]) -> ScriptedClient:
-        run = self._run
-        servers = run.cluster.addresses
-        return ScriptedClient(
-            script, servers=servers, dial=run.dial, scheduler=run.scheduler, rng=run.rng
-        )
-
     def _draw_write(self) -> DrawnCall:
         push, publish = self._jobs.draw_push, self._messages.draw_message
         others = (self._streams.draw_write, self._counters.draw_increment)
         draws: tuple[Callable[[], DrawnCall], ...] = (push, push, push, publish, publish, *others)
-        return self._run.rng.choice(draws)()
+        return self.rng.choice(draws)()
 
     def _produce(self, _address: str) -> Script:
-        while self._run.rng.random() > RECONNECTS:
-            calls = [self._draw_write() for _ in range(self._run.rng.choice((1, 2, 4, 8)))]
+        while self.rng.random() > RECONNECTS:
+            calls = [self._draw_write() for _ in range(self.rng.choice((1, 2, 4, 8)))]
             replies = yield [call.line for call in calls]
             for call, reply in zip(calls, replies, strict=True):
                 call.end(reply)
@@ -113,11 +105,7 @@ class QueueMix:
     # ------------------------------------------------------------------ after the faults
 
     def wind_down(self, members: Members) -> Iterator[Callable[[], str]]:
-        """Takes the last steps in a healthy cluster; yields what to wait for after each.
-
-        The clients have stopped, but subscribers and workers without a timeout are still there.
-        Each function describes a problem, or returns an empty text.
-        """
+        """Serves and then ends the subscribers, and the workers that wait without a timeout."""
         self._last_writer.start()
         yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
         yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
@@ -135,7 +123,7 @@ class QueueMix:
         _, *replies = yield ["CONFIG SET maxmemory 0", *(call.line for call in calls)]
         for call, reply in zip(calls, replies, strict=True):
             call.end(reply)
-        if not any(map(self._run.has_failed, replies)):
+        if not any(map(self.has_failed, replies)):
             self._has_written_last = True
             self._last_writer.stop()
 
@@ -170,20 +158,14 @@ class QueueMix:
         return self._describe_subscriptions(members)
 
     def check(self, node: Node) -> None:
-        """Compares a node's final state with all replies."""
         self._jobs.check(node.state.query)
         self._messages.history.check()
         self._streams.check(node.state.query)
 
     @property
-    def counts(self) -> Counter[str]:
-        """How often each event happened, by name."""
-        return self._run.counts
-
-    @property
     def memory_in_keys(self) -> int:
-        """The memory of the data and of a Lua state, as an equivalent number of keys."""
-        return _MEMORY_IN_KEYS + self._run.writes
+        """For the data and a Lua state."""
+        return _MEMORY_IN_KEYS + self.writes
 
 
 def _first_node(members: Members) -> Node:

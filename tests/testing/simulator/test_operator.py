@@ -8,7 +8,7 @@ from tests.simulation.cluster import SECOND
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.testing.simulator.checks.invariants import CommittedConfigurations
 from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.faults.operator import Operator, Tolerance
+from quorate.testing.simulator.faults.operator import Operator
 from quorate.testing.simulator.violations import InvariantError
 
 
@@ -18,18 +18,14 @@ class OperatedCluster(SimulatedCluster):
     def __init__(self):
         super().__init__(handshakes=True)
         self.start()
-        running = self.in_use
         self.operator = Operator(
-            self.servers,
-            running,
+            self,
             dial=self.dial,
-            scheduler=self.scheduler,
             rng=random.Random(1),
             extra_pause_us=0,
             notify=lambda _event, _nodes, _until: None,
         )
         self.committed = self.invariants.configurations
-        self.tolerance = Tolerance(running, self.committed, self.operator)
         self.run(SECOND)
 
     def lose_disk(self):
@@ -73,13 +69,13 @@ def test_stopped_operator_removes_lost_members():
 
 def test_only_one_of_three_disks_may_be_lost():
     cluster = OperatedCluster()
-    assert all(cluster.tolerance.can_spare(server) for server in cluster.up)
+    assert all(cluster.operator.can_spare(server) for server in cluster.up)
     lost = cluster.lose_disk()
     others = [server for server in cluster.up if server is not lost]
-    assert not any(cluster.tolerance.can_spare(server) for server in others)
+    assert not any(cluster.operator.can_spare(server) for server in others)
     cluster.run_stopped_operator()
-    assert not any(cluster.tolerance.can_spare(server) for server in others), "of two, both count"
-    assert cluster.tolerance.can_spare(lost)
+    assert not any(cluster.operator.can_spare(server) for server in others), "of two, both count"
+    assert cluster.operator.can_spare(lost)
 
 
 def test_configurations_change_by_one_voter():

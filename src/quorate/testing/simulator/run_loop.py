@@ -1,0 +1,102 @@
+"""The loop of every random run: of a whole cluster, of a founding, and of a user's class.
+
+1. Safety: servers and clients start, and faults happen for a fixed time.
+2. Liveness: the faults are repaired, and the run waits for one sign of health after the other,
+   each with a time limit.
+
+In both phases, each event is recorded and then checked. A subclass draws its cluster from a seed,
+and says what starts, what is checked, and what is awaited.
+"""
+
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable
+from typing import ClassVar
+
+from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
+from quorate.testing.simulator.recording import RunRecorder
+
+_HEALING_US = 30 * SECOND_US
+"""How long a wait may take by default, when all faults have ended."""
+
+
+class RunLoop(ABC):
+    """Leads a cluster through `faults_us` of faults, and through its recovery."""
+
+    _poll_us: ClassVar[int] = SECOND_US // 10
+    """How often a wait looks at its condition."""
+
+    def __init__(
+        self, cluster: SimulatedCluster, faults_us: int, recorder: RunRecorder | None = None
+    ) -> None:
+        self._cluster = cluster
+        self._scheduler = cluster.scheduler
+        self._faults_us = faults_us
+        self._recorder = recorder
+
+    @property
+    def now(self) -> int:
+        """The present time, in virtual microseconds."""
+        return self._scheduler.now
+
+    @property
+    def happened(self) -> Counter[str]:
+        """How often each event has happened on the servers, by name."""
+        return sum((server.happened for server in self._cluster.servers.values()), Counter[str]())
+
+    @property
+    def _has_faults(self) -> bool:
+        return self.now < self._faults_us
+
+    def _run_phases(self) -> None:
+        self._begin()
+        self._run_for(self._faults_us)
+        self._recover()
+
+    def _run_for(self, duration_us: int) -> None:
+        self._scheduler.run_until(self.now + duration_us, self._after_event)
+
+    def _after_event(self) -> None:
+        if self._recorder is not None:
+            self._recorder.after_event()
+        self._check_event()
+
+    def _wait_for(
+        self,
+        describe_problem: Callable[[], str],
+        within_us: int = _HEALING_US,
+        *,
+        extension_us: Callable[[int], int] = lambda _waited_us: 0,
+    ) -> None:
+        """Runs until `describe_problem` returns "", or raises `_timeout_error`.
+
+        `extension_us` gets the time waited so far, and returns how much of it does not count.
+        """
+        begun = self.now
+        while problem := describe_problem():
+            waited_us = self.now - begun
+            if waited_us >= within_us + extension_us(waited_us):
+                raise self._timeout_error(problem, waited_us)
+            self._run_for(self._poll_us)
+            self._after_poll()
+
+    # ------------------------------------------------------------------ for subclasses
+
+    @abstractmethod
+    def _begin(self) -> None:
+        """Starts servers and clients, and schedules the first faults."""
+
+    @abstractmethod
+    def _check_event(self) -> None:
+        """Checks the servers that have acted, and lets faults react to them."""
+
+    @abstractmethod
+    def _recover(self) -> None:
+        """Repairs the faults, waits until the cluster is healthy, and makes the final checks."""
+
+    @abstractmethod
+    def _timeout_error(self, problem: str, waited_us: int, /) -> AssertionError:
+        """Returns the failure of a wait."""
+
+    def _after_poll(self) -> None:  # noqa: B027 - optional
+        """Restarts servers, in a world whose disk faults may still end one during a wait."""
