@@ -73,7 +73,7 @@ class CollectionHistory:
                 continue
             for member in call.members:
                 self._require(call.begun < gone_at.get(member, NEVER), f"{member} is back", call)
-            added = {member for member, call in adds.items() if call.ended <= call.begun}
+            added = {member for member, add in adds.items() if add.ended <= call.begun}
             missing = added.difference(call.members)
             self._check_missing(call, missing)
             for member in missing:
