@@ -28,6 +28,11 @@ from quorate.replica.state_machine import Place
 from quorate.testing.classes.steps import StepInput, StepOutcome, SteppedMachine
 from quorate.wire.announcement import LEVELS
 
+IN_REPLAYER = "QUORATE_IN_REPLAYER"
+"""This variable is set in such a process."""
+
+Outcomes = list[tuple[Place, StepOutcome]]
+
 _LOCALS = ".<locals>."
 _DEFINITIONS = (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef, ast.Import, ast.ImportFrom)
 
@@ -38,12 +43,6 @@ class ClassSource(NamedTuple):
     module: str
     file: str
     qualified_name: str
-
-
-IN_REPLAYER = "QUORATE_IN_REPLAYER"
-"""This variable is set in such a process."""
-
-Outcomes = list[tuple[Place, StepOutcome]]
 
 
 class ReplayJob(NamedTuple):

@@ -31,16 +31,12 @@ from quorate.raft.messages import (
     RequestVoteAnswer,
     SnapshotNeeded,
 )
-from quorate.testing.simulator.checks.history import (
-    History,
-    RecordedAppend,
-    RecordedOperation,
-)
+from quorate.testing.simulator.checks.history import History, RecordedAppend, RecordedOperation
 from quorate.testing.simulator.machines.scheduler import Scheduler
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.violations import HistoryError
 
-UNDER_WAY, ARRIVED, LOST, CUT_OFF = "under way", "arrived", "lost", "cut off"
+_UNDER_WAY, _ARRIVED, _LOST, _CUT_OFF = "under way", "arrived", "lost", "cut off"
 """The possible fates of a message."""
 
 
@@ -82,7 +78,7 @@ class RecordedMessage(msgspec.Struct, array_like=True, kw_only=True):
     sent: int
     ended: int | None = None
     """When it arrived, or would have; None if it is under way when the run ends."""
-    fate: str = UNDER_WAY
+    fate: str = _UNDER_WAY
     """`arrived`, `lost` when it was sent, `cut off` later, or `under way` at the end."""
     id: int
     """The id of the request, also in the answer to it; 0 if it has none."""
@@ -151,7 +147,7 @@ class Recording(msgspec.Struct, frozen=True, kw_only=True):
 
 # ---------------------------------------------------------------------- the recorder
 
-MAX_MESSAGES, MAX_DETAILS, MAX_CALLS = 60_000, 50_000, 20_000
+_MAX_MESSAGES, _MAX_DETAILS, _MAX_CALLS = 60_000, 50_000, 20_000
 """See `RunRecorder`. With these limits, the web page of a recording has about 15 MB."""
 MAX_TEXT = 4_000
 """A longer text has its middle cut out: the message of a failed check may hold whole values."""
@@ -174,10 +170,10 @@ class _MessageCopy:
         self._scheduler = scheduler
 
     def arrived(self) -> None:
-        self._end(ARRIVED)
+        self._end(_ARRIVED)
 
     def lost(self) -> None:
-        self._end(CUT_OFF if self._scheduler.now > self._message.sent else LOST)
+        self._end(_CUT_OFF if self._scheduler.now > self._message.sent else _LOST)
 
     def _end(self, fate: str) -> None:
         self._message.fate = fate
@@ -196,9 +192,9 @@ class RunRecorder:
     def __init__(
         self,
         *,
-        max_messages: int = MAX_MESSAGES,
-        max_details: int = MAX_DETAILS,
-        max_calls: int = MAX_CALLS,
+        max_messages: int = _MAX_MESSAGES,
+        max_details: int = _MAX_DETAILS,
+        max_calls: int = _MAX_CALLS,
         describe: Callable[[RecordedOperation], tuple[str, str]] | None = None,
     ) -> None:
         self._describe = describe or _describe_call

@@ -111,9 +111,9 @@ class World(RunLoop):
         self._clients: dict[str, Client] = {}
         """By name, in the order in which they start."""
         self._features: list[Workload] = []
-        """The workloads that are checked before the nodes' states and memory."""
+        """The workloads that are checked first: a check may measure `memory_in_keys`."""
         self._histories: list[Workload] = []
-        """The workloads that are checked afterwards: a wrong history may be a consequence."""
+        """The workloads that are checked last, after the nodes' states and memory."""
         self._appends = AppendWorkload(cluster, self._dial, options, rng)
         self._queues: QueueWorkload | None = None
         self._add_workloads(logins)

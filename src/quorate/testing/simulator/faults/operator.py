@@ -156,9 +156,9 @@ class Operator:
             leader = next((m for m in status.members if m.id == status.leader), None)
             self._leader = "" if leader is None else leader.client_address
             return None
-        if state_of(status) < self._newest:
+        if _state_of(status) < self._newest:
             return None  # a former leader
-        self._newest = state_of(status)
+        self._newest = _state_of(status)
         self._leader = status.client_address
         if not status.configuration_is_committed and self._rng.random() >= self._impatience:
             return None
@@ -378,7 +378,7 @@ class _HeldRequest(NamedTuple):
     made_in: tuple[int, int]
 
 
-def state_of(status: NodeStatus) -> tuple[int, int]:
+def _state_of(status: NodeStatus) -> tuple[int, int]:
     """Returns a value that grows whenever the leader or the members change."""
     return status.term, status.configuration_index
 
@@ -407,16 +407,16 @@ class _LateRequests:
 
     def hold_back(self, request: Command, leader: NodeStatus, address: str) -> bool:
         """Draws whether a request arrives late; returns True if it is sent from here."""
-        given = _HeldRequest(request, state_of(leader))
-        self._copies.append(given)
+        held = _HeldRequest(request, _state_of(leader))
+        self._copies.append(held)
         if self._rng.random() >= self._share:
             return False
-        self._deliver([given], address, draw_delay_us(self._rng))
+        self._deliver([held], address, draw_delay_us(self._rng))
         return True
 
     def deliver_copies(self, leader: NodeStatus) -> None:
         """Delivers the copies that are out of date to the leader with this status."""
-        outdated = [copy for copy in self._copies if copy.made_in != state_of(leader)]
+        outdated = [copy for copy in self._copies if copy.made_in != _state_of(leader)]
         self._copies.clear()
         if outdated:
             self._deliver(outdated, leader.client_address, delay_us=1)
@@ -439,7 +439,7 @@ class _LateRequests:
             if isinstance(reply, ErrorReply):
                 self._counts[f"late order refused: {reply.code}"] += 1
             elif isinstance(replies[0], bytes):
-                arrived_in = state_of(msgspec.json.decode(replies[0], type=NodeStatus))
+                arrived_in = _state_of(msgspec.json.decode(replies[0], type=NodeStatus))
                 if arrived_in != request.made_in:
                     text = " ".join(map(str, request.command))
                     raise InvariantError(

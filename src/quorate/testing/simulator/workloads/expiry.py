@@ -25,11 +25,7 @@ from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions, fork
 from quorate.testing.simulator.violations import HistoryError, InvariantError
-from quorate.testing.simulator.workloads.base import (
-    ClientSetup,
-    ConnectingClient,
-    Workload,
-)
+from quorate.testing.simulator.workloads.base import ClientSetup, ConnectingClient, Workload
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _INACCURACY_MS = 100

@@ -41,10 +41,7 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
-from quorate.testing.simulator.workloads.base import (
-    Workload,
-    value_at,
-)
+from quorate.testing.simulator.workloads.base import Workload, value_at
 from quorate.testing.simulator.workloads.client_drivers import RedisLink
 
 _CLIENTS = 2

@@ -10,11 +10,7 @@ from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import (
-    ClientSetup,
-    ConnectingClient,
-    Workload,
-)
+from quorate.testing.simulator.workloads.base import ClientSetup, ConnectingClient, Workload
 from quorate.testing.simulator.workloads.client_drivers import Command
 from quorate.wire.resp_client import ReceivedReply, encode_command
 

@@ -23,11 +23,7 @@ from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import ClientStream, Dial, StreamClient
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import (
-    Script,
-    Workload,
-    value_at,
-)
+from quorate.testing.simulator.workloads.base import Script, Workload, value_at
 from quorate.wire.resp_client import ReceivedReply, encode_command
 
 _GUARDED_KEYS = ("left", "right")

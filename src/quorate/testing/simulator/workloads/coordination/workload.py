@@ -13,10 +13,7 @@ from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.base import (
-    Script,
-    ScriptedClient,
-)
+from quorate.testing.simulator.workloads.base import Script, ScriptedClient
 from quorate.testing.simulator.workloads.coordination.base import (
     PAUSE_US,
     CoordinationRun,

@@ -12,10 +12,7 @@ from quorate.testing.simulator.cluster import SimulatedCluster
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
-from quorate.testing.simulator.workloads.base import (
-    Client,
-    Script,
-)
+from quorate.testing.simulator.workloads.base import Client, Script
 from quorate.testing.simulator.workloads.queues.base import (
     PAUSE_US,
     RECONNECTS,
