@@ -6,8 +6,8 @@ from pathlib import Path
 from scripts.reference import ROOT
 
 from quorate.kv.table.definition import Command, Definition
-from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.commands.sessions.numbered import fits_batch
+from quorate.node.parts import COMMANDS
 
 HEADER = '''\
 """The names of the commands by kind, for clients, which do not load the definitions.

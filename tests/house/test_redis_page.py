@@ -9,8 +9,8 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import Cluster
 from tests.node.commands.both import as_dict
 
-from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.parsing.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.parts import COMMANDS
 from quorate.wire.announcement import LEVELS, Levels
 
 PAGE = Path(__file__).parents[2] / "docs/reference/differences.md"

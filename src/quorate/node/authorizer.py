@@ -9,23 +9,24 @@ anyway wait up to the command timeout or the end of a long command, and fail wit
 Other requests wait briefly, and are then checked against the users that the node knows.
 """
 
+from functools import partial
+
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, DeniedError, NoLoginError, User
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
 from quorate.node.auth.logins import Logins
 from quorate.node.auth.permissions import check_call
+from quorate.node.calls.results import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
-from quorate.node.limits import NodeLimits
 from quorate.node.parsing.definition import Credentials, admission_of, needs_cluster
 from quorate.node.parsing.parser import Arguments, Parser
-from quorate.node.requests.results import NOT_EXECUTED, READ_UNAVAILABLE
-from quorate.node.requests.user_reads import UserReads
+from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
+from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.levels import Since
-from quorate.raft.server_state import ServerState
 
 BRIEF_WAIT_US = 300_000
 MAX_LOGIN_WAIT_US = 2_000_000
@@ -41,35 +42,19 @@ MAX_WAITING_UNAUTHENTICATED = 100
 _SECOND_US = 1_000_000
 
 
-class Authorizer:
-    """Admits the requests of one node.
+class Authorizer(NodePart):
+    """Admits the requests of one node."""
 
-    Args:
-        user_reads: brings the node's copy of the users up to date.
-
-    Attributes:
-        refusal: the answer to all requests for the cluster, if this node cannot serve any.
-    """
-
-    def __init__(
-        self,
-        logins: Logins,
-        parser: Parser,
-        raft: ServerState,
-        limits: NodeLimits,
-        *,
-        waits: WaitList,
-        user_reads: UserReads,
-    ) -> None:
-        self.refusal: bytes | None = None
-        self._logins = logins
-        self._known = logins.known
-        self._wait_list = waits
-        self._user_reads = user_reads
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._logins = parts.get(Logins)
+        self._known = self._logins.known
+        self._wait_list = parts.get(WaitList)
+        self._pending = parts.get(PendingRequests)
+        self._parser = parts.get(Parser)
+        self._raft = parts.replica.raft
+        self._limits = parts.limits
         self._delayed_unauthenticated = 0
-        self._parser = parser
-        self._raft = raft
-        self._limits = limits
         self._paid_at = {False: 0, True: 0}  # end of the penalties so far, by `is_unauthenticated`
 
     def admits(
@@ -201,10 +186,10 @@ class Authorizer:
         auth = connection.auth
         auth.forget_read_index()
         auth.asked_for, auth.asked_at = connection.received, now
-        return self._user_reads.wait(connection, deadline)
+        return self._read_users(connection, deadline)
 
     def _waits_for_cluster(self, connection: Connection, now: int) -> bool:
-        if self._user_reads.should_outwait(connection, now):
+        if self._should_outwait(connection, now):
             connection.auth.asked_at = now
         if not self._waits(connection, self._limits.command_timeout_us, now):
             return False
@@ -219,7 +204,7 @@ class Authorizer:
         """Begins a wait for the current users, unless that is useless or has timed out already."""
         if (
             connection.has_present_users
-            or self.refusal is not None
+            or self.parts.turn.refusal is not None
             or self._parser.level < Since.USERS
         ):
             return False
@@ -228,12 +213,42 @@ class Authorizer:
             auth.asked_for, auth.asked_at = connection.received, now
         if now >= auth.asked_at + longest_us:
             return False
-        wait = self._user_reads.wait(connection, auth.asked_at + longest_us)
+        wait = self._read_users(connection, auth.asked_at + longest_us)
         self._wait_list.begin(connection, wait)
         return True
 
+    def _should_outwait(self, connection: Connection, now: int) -> bool:
+        """Whether a long command delays the read, and the client can safely wait for its end."""
+        return (
+            self._pending.waits_for_long_command(now)
+            and not connection.has_input_ended
+            and not (
+                connection.may_resend
+                and (connection.has_begun_write or connection.input_room() <= 0)
+            )
+        )
+
+    def _read_users(self, connection: Connection, deadline: int) -> Wait:
+        """Requests a read index; returns the wait for it, which the caller has to begin."""
+        ticket = self._pending.reads.request_index(partial(self._users_read, connection))
+        return Wait(WaitReason.USERS, deadline, partial(self._cancel_read, ticket))
+
+    def _users_read(self, connection: Connection, _ticket: int) -> None:
+        """Ends the wait for a read index.
+
+        Only the second entry of a cluster shows whether it has users at all
+        (`ClusterLevel.for_clients`). Until then, the connection has to ask again.
+        """
+        self._known.mark_caught_up()
+        if self._raft.last_index > 1:
+            connection.auth.present_for = connection.auth.asked_for
+        self._wait_list.end_soon(connection, WaitReason.USERS)
+
+    def _cancel_read(self, ticket: int, _now: int) -> None:
+        self._pending.reads.cancel(ticket)
+
     def _timed_out(self, *, is_write: bool) -> RefusedError:
-        reply = self.refusal or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
+        reply = self.parts.turn.refusal or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)
         code, _, text = reply[1:-2].decode().partition(" ")
         return RefusedError(text, code=code)
 

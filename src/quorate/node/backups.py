@@ -13,7 +13,6 @@ from collections import deque
 from dataclasses import dataclass, field
 from itertools import count
 
-from quorate.kv.reads import Query
 from quorate.node.backup_jobs import (
     BackupChecked,
     BackupFailed,
@@ -26,13 +25,12 @@ from quorate.node.backup_jobs import (
     OpenBackup,
     ReadBackup,
 )
+from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
 from quorate.node.monitoring.log_lines import describe_client
-from quorate.node.ready import GatewayReady
+from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import OK, ErrorReply, Reply
-from quorate.replica.replica import Replica
 
 PIECE_BYTES = 64 * 1024
 """The size of each reply to `READ` except the last. It is part of the protocol."""
@@ -40,8 +38,6 @@ PIECES_AT_A_TIME = 16
 """Pieces that are read from the disk together. Fewer than twice as many wait in memory."""
 IDLE_US = 30_000_000
 """A backup ends when its client has sent none of its commands for this time."""
-_NOT_TIMED = 0
-"""The deadline after a `BEGIN`, whose read may have taken long: the next turn starts the timer."""
 
 TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
 
@@ -89,40 +85,30 @@ class _Download:
     fetched: int = 0
     pieces: deque[bytes] = field(default_factory=deque)
     is_fetching: bool = False
+    is_timed: bool = False
 
 
-class Backups:
-    """The backups of one node.
+class Backups(NodePart):
+    """The backups of one node."""
 
-    Args:
-        replica: takes snapshots.
-        waits: wakes a connection that waits for the disk.
-
-    Attributes:
-        deadline: when to call `expire`; None without a backup. Read-only.
-        jobs: what `hand_over` has for the driver; read-only.
-    """
-
-    def __init__(self, replica: Replica[Query, Reply], waits: WaitList) -> None:
-        self.deadline: int | None = None
-        self.jobs: list[BackupJob] = []
-        self._replica = replica
-        self._waits = waits
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._replica = parts.replica
+        self._waits = parts.get(WaitList)
         self._numbers = count(1)
         self._download: _Download | None = None
         self._failed_connection = 0  # has yet to learn that its snapshot cannot be read
-        self._log_lines: list[str] = []  # each comes with a job
 
     # ------------------------------------------------------------------ commands
 
     def begin(self, connection: Connection) -> Reply:
         """Begins a backup, after a read has confirmed that this node is up to date."""
-        self.forget(connection)
+        self.forget(connection, self.parts.turn.now)
         if self._download is not None:
             return _BUSY
         index = self._replica.state.last_applied
         self._download = _Download(next(self._numbers), connection, index)
-        self.deadline = _NOT_TIMED
+        self.set_timer(0)  # the read may have taken long, so the idle time begins in the next pass
         if self._replica.raft.snapshot.index < index:
             self._replica.request_snapshot()
         return OK
@@ -132,12 +118,12 @@ class Backups:
         download = self._download_of(connection)
         if download is None:
             return self._no_download(connection)
-        self.deadline = now + IDLE_US
+        self._restart_timer(download, now)
         if download.stage == TAKING:
             taker = self._replica.taker
             if self._replica.raft.snapshot.index >= download.index:
                 download.stage = CHECKING
-                self.jobs.append(OpenBackup(download.number))
+                self._add_job(OpenBackup(download.number))
             elif taker.has_failed and taker.snapshot_under_way is None:
                 self._end(download)
                 return _refusal_of_state(taker.refusal) if taker.refusal else _NO_SPACE
@@ -150,9 +136,9 @@ class Backups:
         download = self._download_of(connection)
         if download is None:
             return self._no_download(connection)
-        self.deadline = now + IDLE_US
+        self._restart_timer(download, now)
         if download.is_fetching and not download.pieces:
-            return Wait(WaitReason.BACKUP_PIECE, self.deadline)
+            return Wait(WaitReason.BACKUP_PIECE, self.timer_at)
         if download.stage != READY:
             return _NOT_READY
         piece = download.pieces.popleft()
@@ -166,21 +152,15 @@ class Backups:
     def _no_download(self, connection: Connection) -> Reply:
         return _UNREADABLE if connection.id == self._failed_connection else _NOT_BEGUN
 
-    def is_sent_to(self, connection: Connection) -> bool:
-        """Whether a connection has begun a backup."""
-        return self._download_of(connection) is not None
-
     def _download_of(self, connection: Connection) -> _Download | None:
         download = self._download
         return download if download is not None and download.connection is connection else None
 
     # ------------------------------------------------------------------ the disk
 
-    def hand_over(self, ready: GatewayReady) -> None:
-        """Gives the driver the jobs, and the lines for the node's log."""
-        ready.backup_jobs = (*ready.backup_jobs, *self.jobs)
-        ready.audit = (*ready.audit, *self._log_lines)
-        self.jobs, self._log_lines = [], []
+    def _add_job(self, job: BackupJob) -> None:
+        ready = self.parts.turn.ready
+        ready.backup_jobs = (*ready.backup_jobs, job)
 
     def take_result(self, result: BackupResult) -> None:
         """Handles the result of a job."""
@@ -191,20 +171,20 @@ class Backups:
             case BackupOpened(index=index, size=size):
                 download.index, download.size = index, size
                 client = describe_client(download.connection)
-                self._log_lines.append(f"{client} downloads a backup up to index {index}")
-                self.jobs.append(CheckBackup(download.number))
+                self.parts.turn.ready.log(f"{client} downloads a backup up to index {index}")
+                self._add_job(CheckBackup(download.number))
             case BackupChecked(size=0):
                 download.stage, download.done = READY, 0
                 self._fetch_more(download)
             case BackupChecked(size=size):
                 download.done += size
-                self.jobs.append(CheckBackup(download.number))
+                self._add_job(CheckBackup(download.number))
             case BackupRead(data=data):
                 download.is_fetching = False
                 download.fetched += len(data)
                 starts = range(0, len(data), PIECE_BYTES)
                 download.pieces.extend(data[start : start + PIECE_BYTES] for start in starts)
-                self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)
+                self._waits.end_soon(download.connection, WaitReason.BACKUP_PIECE)
             case BackupFailed():
                 self._failed_connection = download.connection.id
                 self._end(download)
@@ -214,11 +194,11 @@ class Backups:
         if has_room and download.fetched < download.size:
             download.is_fetching = True
             length = PIECES_AT_A_TIME * PIECE_BYTES
-            self.jobs.append(ReadBackup(download.number, download.fetched, length))
+            self._add_job(ReadBackup(download.number, download.fetched, length))
 
     # ------------------------------------------------------------------ the end
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Ends the backup of a connection, if it has one."""
         if connection.id == self._failed_connection:
             self._failed_connection = 0
@@ -226,19 +206,29 @@ class Backups:
         if download is not None:
             self._end(download)
 
-    def expire(self, now: int) -> None:
+    def withhold_data(self, _now: int) -> None:
+        if self._download is not None:
+            self.parts.get(ConnectionTable).killed.append(self._download.connection.id)
+
+    def on_timer(self, _number: int, now: int) -> None:
         """Ends the backup if its client has stalled."""
         download = self._download
-        if self.deadline == _NOT_TIMED:
-            self.deadline = now + IDLE_US
-        elif download is not None and self.deadline is not None and now >= self.deadline:
-            self._log_lines.append(
-                f"the backup for {describe_client(download.connection)} was dropped: nothing has "
-                f"moved for {IDLE_US // 1_000_000} s"
-            )
-            self._end(download)
+        assert download is not None
+        if not download.is_timed:
+            self._restart_timer(download, now)
+            return
+        self.parts.turn.ready.log(
+            f"the backup for {describe_client(download.connection)} was dropped: nothing has "
+            f"moved for {IDLE_US // 1_000_000} s"
+        )
+        self._end(download)
+
+    def _restart_timer(self, download: _Download, now: int) -> None:
+        download.is_timed = True
+        self.set_timer(now + IDLE_US)
 
     def _end(self, download: _Download) -> None:
-        self._download = self.deadline = None
-        self.jobs.append(CloseBackup(download.number))
-        self._waits.wake(download.connection, WaitReason.BACKUP_PIECE)
+        self._download = None
+        self.set_timer(None)
+        self._add_job(CloseBackup(download.number))
+        self._waits.end_soon(download.connection, WaitReason.BACKUP_PIECE)

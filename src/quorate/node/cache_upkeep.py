@@ -4,16 +4,15 @@ Reads do not pass the log, so each node reports there which keys it has read. An
 the data shrink while it is above `maxmemory`, because no client may write to make that happen.
 """
 
-from collections.abc import Callable, Sequence
 from typing import Final
 
-from quorate.kv.data.keyspace import KeyCounts
-from quorate.kv.data.settings import ClusterSettings
-from quorate.kv.figures import Figures
+from quorate.kv.data.events.records import Event, KeysRead, SettingsChanged
 from quorate.kv.formats.entries import MAX_MARKED_READS, MarkReads, Shrink, encode_request
-from quorate.node.requests.node_writes import NodeWrites
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import Reply
-from quorate.raft.server_state import ServerState
 
 PERIOD_US: Final = 1_000_000
 BUSY_PERIOD_US: Final = 100_000
@@ -22,62 +21,57 @@ MAX_UNREPORTED_READS: Final = 8 * MAX_MARKED_READS
 """Reads of further keys do not count while a node cannot report this many."""
 
 
-class CacheUpkeep:
+class CacheUpkeep(NodePart):
     """Submits reports of reads and `Shrink`, at most one of each at a time.
 
-    Args:
-        raft: this node's Raft state.
-        writes: submits the writes.
-        counts: has the number of evicted keys.
-        measure: returns the statistics of the data.
-
-    Attributes:
-        is_active: whether the cluster evicts, and the node is not stopping; read-only.
-        deadline: when to call `advance` at the latest, while this is active; read-only.
+    It is awake while the cluster evicts, and the node is not stopping.
     """
 
-    def __init__(
-        self,
-        raft: ServerState,
-        writes: NodeWrites,
-        counts: KeyCounts,
-        measure: Callable[[], Figures],
-    ) -> None:
-        self.is_active = False
-        self.deadline = 0
-        self._raft = raft
-        self._writes = writes
-        self._counts = counts
-        self._measure = measure
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._raft = parts.replica.raft
+        self._writes = parts.get(PendingRequests).node_writes
+        self._counts = parts.get(Meter).keys
+        self._overview = parts.get(Overview)
         self._reads: set[int] = set()
         self._is_reporting = False
         self._is_shrinking = False
         self._is_leaving = False
         self._evicted = 0
         self._stuck_bytes = 0  # the size of the data when a `Shrink` last found no victim
+        parts.listen(self, KeysRead, SettingsChanged)
+        self.sleep()
 
-    def configure(self, settings: ClusterSettings) -> None:
-        self.is_active = settings.evicts and not self._is_leaving
-        self.deadline = self._stuck_bytes = 0
-        if not self.is_active:
+    def take_event(self, event: Event, _now: int) -> None:
+        if isinstance(event, KeysRead):
+            if len(self._reads) < MAX_UNREPORTED_READS:
+                self._reads.update(event.key_hashes)
+        elif isinstance(event, SettingsChanged):
+            self._restart(evicts=event.settings.evicts and not self._is_leaving)
+
+    def _restart(self, *, evicts: bool) -> None:
+        self._stuck_bytes = 0
+        self.set_timer(0 if evicts else None)
+        if evicts:
+            self.wake()
+        else:
             self._reads.clear()
+            self.sleep()
 
     def leave(self) -> None:
         """Adds no further writes, since a node that stops waits for them."""
-        self._is_leaving, self.is_active = True, False
+        self._is_leaving = True
+        self._restart(evicts=False)
 
-    def add_reads(self, key_hashes: Sequence[int]) -> None:
-        if len(self._reads) < MAX_UNREPORTED_READS:
-            self._reads.update(key_hashes)
-
-    def advance(self, now: int) -> None:
+    def advance(self, turn: Turn) -> None:
         """Adds the writes that are due."""
-        is_due = now >= self.deadline
+        now = turn.now
+        is_due = now >= (self.timer_at or 0)
         if len(self._reads) >= (1 if is_due else MAX_MARKED_READS) and not self._is_reporting:
             self._report_reads(now)
         if is_due:
             is_busy, self._evicted = self._counts.evicted != self._evicted, self._counts.evicted
-            self.deadline = now + (BUSY_PERIOD_US if is_busy else PERIOD_US)
+            self.set_timer(now + (BUSY_PERIOD_US if is_busy else PERIOD_US))
             if self._raft.is_leader and not self._is_shrinking and self._is_worth_shrinking():
                 self._shrink(now)
 
@@ -90,7 +84,7 @@ class CacheUpkeep:
         self._is_reporting = False
 
     def _is_worth_shrinking(self) -> bool:
-        figures = self._measure()
+        figures = self._overview.figures
         size = figures.data_bytes
         if size <= figures.settings.max_memory:
             self._stuck_bytes = 0
@@ -104,6 +98,6 @@ class CacheUpkeep:
     def _end_shrink(self, reply: Reply, now: int) -> None:
         self._is_shrinking = False
         if reply == 0:
-            self._stuck_bytes = self._measure().data_bytes
-        elif reply == 1 and self.is_active and self._raft.is_leader:
+            self._stuck_bytes = self._overview.figures.data_bytes
+        elif reply == 1 and self.is_awake and self._raft.is_leader:
             self._shrink(now)

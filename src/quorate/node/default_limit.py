@@ -5,19 +5,18 @@ memory. That write is the first of the cluster: every other one needs a session,
 opens its own before any other.
 """
 
-from collections.abc import Callable
-
-from quorate.kv.figures import Figures
 from quorate.kv.formats.entries import ProposeMaxMemory, encode_request
 from quorate.node.cluster.levels import was_written_to
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.gateway import Gateway
 from quorate.node.memory_plan import MemoryPlan
-from quorate.node.settings import NodeSettings
+from quorate.node.monitoring.overview import Overview
+from quorate.node.parsing.parser import Parser
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import NodeId
-from quorate.raft.server_state import ServerState
 from quorate.storage.identity import Identity
+from quorate.wire.peer_hello import Hello
 
 
 def _is_first_start_with_data(identity: Identity, last_index: int) -> bool:
@@ -27,48 +26,29 @@ def _is_first_start_with_data(identity: Identity, last_index: int) -> bool:
     return identity.boot == 1 and last_index > 0
 
 
-class DefaultLimit:
-    """Decides once, when this node first leads, and repeats its write until that is answered.
+class DefaultLimit(NodePart):
+    """Decides once, when this node first leads, and repeats its write until that is answered."""
 
-    Args:
-        raft: this node's Raft state.
-        gateway: submits the write.
-        identity: the identity stored in the node's data directory.
-        settings: this node's settings.
-        memory_bytes: the memory that the process may use; 0 if that is not known.
-        measure: returns the statistics of the data.
-        has_keys: whether the node replicates the key/value table. No other machine has a limit.
-
-    Attributes:
-        is_settled: whether `advance` has nothing to do; read-only.
-    """
-
-    def __init__(
-        self,
-        raft: ServerState,
-        gateway: Gateway,
-        identity: Identity,
-        settings: NodeSettings,
-        *,
-        memory_bytes: int,
-        measure: Callable[[], Figures],
-        has_keys: bool = True,
-    ) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        raft, memory_bytes = parts.replica.raft, parts.info.memory_bytes  # 0 if it is not known
         self._raft = raft
-        self._gateway = gateway
-        self._chosen = settings.max_memory
-        self._retry_us = settings.limits.command_timeout_us
-        self._measure = measure
+        self._chosen = parts.settings.max_memory
         self._memories = {raft.me: memory_bytes}
-        self._founders = {member.id for member in identity.members}
+        self._founders = {member.id for member in parts.identity.members}
         self._index_at_start = raft.last_index
-        self._is_restored = _is_first_start_with_data(identity, raft.last_index)
-        self._has_decided = not has_keys or (not memory_bytes and self._chosen is None)
+        self._is_restored = _is_first_start_with_data(parts.identity, raft.last_index)
+        has_basis = memory_bytes > 0 or self._chosen is not None
+        self._has_decided = not (parts.service.has_keys and has_basis)
         self._computed = 0  # the limit that this node has derived from the voters, if it has
         self._wanted: int | None = None
         self._slot: ReplySlot | None = None
         self._next_at = 0
-        self.is_settled = self._has_decided
+        if self._has_decided:
+            self.sleep()
+
+    def peer_announced(self, hello: Hello, _date_ms: int, _now: int) -> None:
+        self.announced(hello.sender, hello.memory_bytes)
 
     def announced(self, node: NodeId, memory_bytes: int) -> None:
         """Records the memory of another node. A founder that starts late may lower the limit."""
@@ -77,30 +57,32 @@ class DefaultLimit:
             self._memories[node] = memory_bytes
         if is_late and self._safe_limit < self._computed and self._has_room():
             self._wanted = self._computed = self._safe_limit
-            self._slot, self._next_at, self.is_settled = None, 0, False
+            self._slot, self._next_at = None, 0
+            self.wake()
 
-    def advance(self, now: int, *, last_applied: int) -> None:
-        """Decides on the limit, and has the gateway submit it."""
+    def advance(self, turn: Turn) -> None:
+        now = turn.now
         if not self._has_decided:
             if not self._raft.is_leader:
                 return
-            self._decide(last_applied)
+            self._decide(self.parts.replica.state.last_applied)
         slot = self._slot
         if slot is not None and slot.reply is not None:
             self._slot = None
             if not slot.reply.startswith(b"-"):
                 self._wanted = None
         if self._wanted is None:
-            self.is_settled = self._has_decided
+            if self._has_decided:
+                self.sleep()
         elif self._slot is None and now >= self._next_at:
-            self._next_at = now + self._retry_us
+            self._next_at = now + self.parts.limits.command_timeout_us
             command = encode_request(ProposeMaxMemory(self._wanted, self._chosen is None))
-            self._slot = self._gateway.write_first(command, now)
+            self._slot = self.parts.get(PendingRequests).add_first(command, now)
 
     def _decide(self, last_applied: int) -> None:
         if self._is_restored and last_applied < self._index_at_start:
             return  # its level and the size of its data are not known yet
-        if self._gateway.level < Since.FITTED_MEMORY:
+        if self.parts.get(Parser).level < Since.FITTED_MEMORY:
             self._is_restored = False  # if it gets that level, it is an upgraded cluster
             return
         self._has_decided = True
@@ -111,7 +93,7 @@ class DefaultLimit:
 
     def _has_room(self) -> bool:
         """Whether the data could still grow by a quarter below the limit."""
-        return self._measure().data_bytes * 5 // 4 <= self._safe_limit
+        return self.parts.get(Overview).figures.data_bytes * 5 // 4 <= self._safe_limit
 
     @property
     def _safe_limit(self) -> int:

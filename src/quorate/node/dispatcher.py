@@ -8,114 +8,70 @@ from functools import partial
 
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Command, Definition
-from quorate.node.auth.logins import MAX_LOGIN_BYTES
+from quorate.node.auth.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.authorizer import Authorizer
-from quorate.node.backups import Backups
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.reply_estimates import estimated_bytes
 from quorate.node.calls.request_sizes import MANY_ARGUMENTS, pending_bytes
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.commands.connection.subscriptions import continue_subscribing
-from quorate.node.commands.context import GatewayParts, NodeContext, NodeParts
+from quorate.node.commands.context import NodeContext
+from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
-from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Waiter, deadline_after
-from quorate.node.listeners import EventListeners
 from quorate.node.monitoring.log_lines import RetryNotice
+from quorate.node.monitoring.meter import Meter
 from quorate.node.parsing.definition import Barrier, NodeCommand
 from quorate.node.parsing.parser import Arguments, Parser
 from quorate.node.parsing.subscribed_mode import check_while_subscribed
 from quorate.node.parsing.transaction_limits import check_queued
-from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving.shedding import LOADING, Shedding
 from quorate.node.tracking.marking import marked
+from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
+from quorate.node.turn import NodePart, NodeParts
+from quorate.protocol.status import Statistics
 from quorate.wire.resp_reply import encode_error
 
 _TOO_LARGE_WITHOUT_LOGIN = encode_error("NOAUTH", "Authentication required.")
 
 
-class Dispatcher:
-    """Handles the requests of all connections of one node.
+class Dispatcher(NodePart):
+    """Handles the requests of all connections of one node."""
 
-    Attributes:
-        killed: the ids of connections that the gateway has to close immediately.
-        retry_notice: warns in the log that a client may have sent a write twice.
-        shedding: sends clients to other nodes while this one cannot serve.
-    """
-
-    def __init__(
-        self,
-        node: NodeParts,
-        *,
-        parser: Parser,
-        authorizer: Authorizer,
-        waits: WaitList,
-        pending: PendingRequests,
-        backups: Backups,
-        listeners: EventListeners,
-        memory: ClientMemory,
-        connections: dict[int, Connection],
-    ) -> None:
-        self._node = node
-        self._gateway = GatewayParts(
-            parser,
-            authorizer,
-            backups,
-            pending.slow_writes,
-            memory,
-            connections,
-            listeners,
-        )
-        self.killed = self._gateway.killed
-        self.retry_notice = RetryNotice()
-        self.shedding = Shedding(connections, uses_loading=node.limits.sheds_with_loading)
-        self._replica = node.replica
-        self._logins = node.logins
-        self._monitors = node.meter.monitors
-        self._parser = parser
-        self._authorizer = authorizer
-        self._waits = waits
-        self._pending = pending
-        self._backups = backups
-        self._blocked = listeners.blocked
-        self._trackers = listeners.trackers
-        self._memory = memory
-        self._audit = self._gateway.audit
-        self._long_requests = self._gateway.long_requests
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._replica = parts.replica
+        self._logins = parts.get(Logins)
+        self._meter = parts.get(Meter)
+        self._monitors = self._meter.monitors
+        self._parser = parts.get(Parser)
+        self._authorizer = parts.get(Authorizer)
+        self._shedding = parts.get(Shedding)
+        self._waits = parts.get(WaitList)
+        self._pending = parts.get(PendingRequests)
+        self._blocked = parts.get(BlockedClients)
+        self._trackers = parts.get(Trackers)
+        self._memory = parts.get(ConnectionTable).memory
+        self._long_requests = parts.get(ConnectionTable).long_requests
         self._slice_began_at = -1  # the long requests of one turn share a slice
+        self._retry_notice = RetryNotice()
+        if parts.replica.raft.current_term > 0:  # it has run before, so clients may repeat writes
+            self._retry_notice.restarted(parts.turn.now)
 
-    @property
-    def has_effects(self) -> bool:
-        """Whether commands have left work for the gateway or the driver."""
-        return bool(self.killed or self._audit or self._backups.jobs) or self._gateway.sleep_us > 0
-
-    def hand_over(self, ready: GatewayReady) -> None:
-        """Gives the driver the time to sleep, the jobs of a backup, and the lines for the log."""
-        if self._backups.jobs:
-            self._backups.hand_over(ready)
-        if self._gateway.sleep_us:
-            ready.sleep_us += self._gateway.sleep_us
-            self._gateway.sleep_us = 0
-        if self._audit:
-            ready.audit = (*ready.audit, *self._audit)
-            self._audit.clear()
-
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Drops what a disconnected client has begun on this node, and notes a lost reply."""
-        self._backups.forget(connection)
-        self.shedding.forget(connection.id)
         if connection.id in self._long_requests:
             self._long_requests[connection.id].cancel()
             self._end_job(connection)
         self._monitors.remove(connection)
         if connection.running.writes and not connection.state.muted_requests:
-            self._node.statistics.disconnects_during_write += 1
-            self._audit += self.retry_notice.reply_lost(connection.addresses[0])
+            self.parts.get(Statistics).disconnects_during_write += 1
+            self.parts.turn.ready.log(*self._retry_notice.reply_lost(connection.addresses[0]))
 
     def read_requests(self, connection: Connection, now: int) -> None:
         """Handles parsed requests, as many as the connection's limits allow."""
@@ -123,8 +79,7 @@ class Dispatcher:
         while connection.unread and (
             not connection.is_full
             or (
-                connection.awaits_confirmation
-                and continue_subscribing(connection, self._gateway, now)
+                connection.awaits_confirmation and continue_subscribing(connection, self.parts, now)
             )
         ):
             arguments = connection.unread.popleft()
@@ -232,7 +187,7 @@ class Dispatcher:
                 self._run(connection, command, arguments, now)
             return
         needs_no_check = state.is_trusted and not (
-            self.shedding.reason or state.is_subscribed or command.channel_right
+            self._shedding.reason or state.is_subscribed or command.channel_right
         )
         if needs_no_check or self._admits(connection, command, arguments, now):
             size = pending_bytes(arguments)
@@ -243,7 +198,7 @@ class Dispatcher:
             if demand is None:
                 self._begin(connection, command, arguments, request, size, now)
                 if command.is_push and not connection.backlog:
-                    self._blocked.batch.add_push(state.database or 0, arguments[1])
+                    self._blocked.add_push(state.database or 0, arguments[1])
             else:
                 deadline = deadline_after(demand.timeout_ms, now)
                 waiter = Waiter(
@@ -256,8 +211,8 @@ class Dispatcher:
     ) -> bool:
         """Returns whether a request may proceed. If not, its connection waits or is closed."""
         if (
-            self.shedding.reason
-            and self.shedding.note_command(connection, command, now)
+            self._shedding.reason
+            and self._shedding.note_command(connection, command, now)
             and not self._logins.is_unauthenticated(connection.state)
         ):
             connection.unread.clear()
@@ -274,7 +229,7 @@ class Dispatcher:
     ) -> None:
         """Executes a node command and acts on its result."""
         size = pending_bytes(arguments)
-        context = NodeContext(self._node, self._gateway, connection, arguments, size, now)
+        context = NodeContext(self.parts, self._parser, connection, arguments, size, now)
         command.syntax.check_length(arguments)
         is_shown = self._monitors.count > 0
         if is_shown and Trait.SHOWN_IF_VALID not in command.traits:
@@ -313,11 +268,11 @@ class Dispatcher:
             )
             return
         if (
-            now < self.retry_notice.until
+            now < self._retry_notice.until
             and isinstance(request, Write)
             and Trait.CHANGES_USERS not in command.traits_of(arguments)
         ):
-            self._audit += self.retry_notice.write_arrived(connection.addresses[0])
+            self.parts.turn.ready.log(*self._retry_notice.write_arrived(connection.addresses[0]))
         if request.returned is not None:
             size += estimated_bytes(request.returned, self._replica)
             if barrier is None and self._replica.jobs.is_busy:  # the reply may have any size
@@ -349,7 +304,7 @@ class Dispatcher:
     def _show(
         self, connection: Connection, command: Definition, arguments: Arguments, now: int
     ) -> None:
-        self._monitors.show(connection, command, arguments, self._node.meter.date_us(now))
+        self._monitors.show(connection, command, arguments, self._meter.date_us(now))
 
     # ------------------------------------------------------------------ between MULTI and EXEC
 

@@ -40,6 +40,10 @@ class GatewayReady:
         self.users: Users | None = None
         self.answered: list[ReplySlot] | None = None
 
+    def log(self, *lines: str) -> None:
+        """Adds lines for the node's log."""
+        self.audit = (*self.audit, *lines)
+
 
 class NodeReady:
     """What the driver has to do, for other nodes and the disk, and for clients.

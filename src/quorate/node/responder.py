@@ -6,58 +6,40 @@ requests, and send the finished replies. A connection with work left stays activ
 
 from typing import Final
 
+from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.wait_list import WaitList
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.turn import NodePart, NodeParts, Turn
 
 PUSHED_CONNECTIONS: Final = 250
 """How many connections get their pushes at a time. Each costs the driver a system call."""
 
 
-class Responder:
-    """Serves the connections of one node.
+class Responder(NodePart):
+    """Serves the connections of one node."""
 
-    Args:
-        active: the connections that can make progress now, by id.
-        dispatcher: handles unread requests.
-        pending: has the requests that need other servers.
-        reads: answers confirmed reads.
-        waits: has the connections that wait.
-        memory: has the pushes, and the room for them.
-        connections: all connections, by id.
-    """
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        table = parts.get(ConnectionTable)
+        self._memory = table.memory
+        self._connections = table.by_id
+        self._active = table.active
+        self._dispatcher = parts.get(Dispatcher)
+        self._pending = parts.get(PendingRequests)
+        self._reads = parts.get(ReadQueue)
+        self._waits = parts.get(WaitList)
 
-    def __init__(
-        self,
-        active: dict[int, Connection],
-        dispatcher: Dispatcher,
-        pending: PendingRequests,
-        reads: ReadQueue,
-        waits: WaitList,
-        memory: ClientMemory,
-        connections: dict[int, Connection],
-    ) -> None:
-        self._memory = memory
-        self._connections = connections
-        self._active = active
-        self._dispatcher = dispatcher
-        self._pending = pending
-        self._reads = reads
-        self._waits = waits
+    def serve(self, turn: Turn) -> None:
+        if self._active or self._reads.wanting_room:
+            self._serve_active(turn.ready, turn.now)
+        if self._memory.pushes.due:
+            self._send_pushes(turn.ready, turn.now)
 
-    def send_settled(self, ready: GatewayReady, now: int) -> None:
-        """Delivers to their connections the replies that have arrived since the last call."""
-        for slot in self._pending.take_settled():
-            self._send_reply(slot, ready, now)
-
-    def serve_active(self, ready: GatewayReady, now: int) -> None:
+    def _serve_active(self, ready: GatewayReady, now: int) -> None:
         """Serves each active connection once; those that have waited for room come first."""
-        if not self._active and not self._reads.wanting_room:
-            return
         active = self._active.copy()
         self._active.clear()
         if self._reads.wanting_room:
@@ -67,7 +49,7 @@ class Responder:
         for connection in active.values():
             self._serve(connection, ready, now)
 
-    def send_pushes(self, ready: GatewayReady, now: int) -> None:
+    def _send_pushes(self, ready: GatewayReady, now: int) -> None:
         """Serves some of the connections that have pushes, in turn, while there is room."""
         pushes = self._memory.pushes
         for _ in range(min(len(pushes.due), PUSHED_CONNECTIONS)):
@@ -75,7 +57,7 @@ class Responder:
                 return
             self._serve(self._connections[pushes.take_due()], ready, now)
 
-    def _send_reply(self, slot: ReplySlot, ready: GatewayReady, now: int) -> None:
+    def send_reply(self, slot: ReplySlot, ready: GatewayReady, now: int) -> None:
         connection = slot.connection
         if connection.is_gone:
             return
@@ -93,7 +75,7 @@ class Responder:
         slot = connection.only_ready_read
         if slot is not None:  # by far the most frequent
             if self._reads.answer(slot, now):
-                self._send_reply(slot, ready, now)
+                self.send_reply(slot, ready, now)
             return
         is_state_busy = not self._answer_reads(connection, now)
         if connection.backlog:
@@ -126,3 +108,20 @@ class Responder:
             self._reads.wait_for_room(connection)
         elif connection.can_progress or self._pending.can_begin_backlog(connection):
             connection.activate()
+
+
+class SettledReplies(NodePart):
+    """Gives connections the replies that have arrived since the last pass."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._table = parts.get(ConnectionTable)
+        self._pending = parts.get(PendingRequests)
+        self._responder = parts.get(Responder)
+
+    def serve(self, turn: Turn) -> None:
+        ready, now = turn.ready, turn.now
+        for slot in self._pending.take_settled():
+            self._responder.send_reply(slot, ready, now)
+        if self._table.killed:  # by the local part of a transaction, before the requests behind it
+            self._table.close_killed(turn)

@@ -11,8 +11,7 @@ from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.figures import Figures
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.requests.own_session import EncodeReply
-from quorate.node.requests.results import encode_write_reply
+from quorate.node.calls.results import EncodeReply, encode_write_reply
 from quorate.replica.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import OwnVersion, StateMachine

@@ -10,8 +10,7 @@ from tests.embedded.shelf import QUICK, Shelf
 from quorate import ReplicatedMachine
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import ask
-from quorate.node.commands.catalogue import COMMANDS
-from quorate.node.commands.operators import OPERATOR_TABLE
+from quorate.node.parts import COMMANDS, OPERATOR_TABLE
 from quorate.replica import SimpleMachine
 from quorate.runtime.tls_settings import TlsSettings
 

@@ -32,9 +32,9 @@ def message_delivered_again_after_a_replay(patches):
     """The messages of the log that a node replays wait for its first subscriber."""
     build, take_event, changed = Broker.__init__, Broker.take_event, Broker._changed
 
-    def note_end_of_log(self, replica, *parts, **named):
-        build(self, replica, *parts, **named)
-        self.replays_to, self.replayed = replica.raft.last_index, []
+    def note_end_of_log(self, parts):
+        build(self, parts)
+        self.replays_to, self.replayed = parts.replica.raft.last_index, []
 
     def keep_replayed(self, event, now):
         if isinstance(event, Published) and self._replica.state.last_applied <= self.replays_to:

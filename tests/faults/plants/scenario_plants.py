@@ -4,8 +4,8 @@ import contextlib
 
 import msgspec
 
+from quorate.node.calls.results import NOT_EXECUTED
 from quorate.node.requests.own_session import OwnSession
-from quorate.node.requests.results import NOT_EXECUTED
 from quorate.raft.core import Raft
 from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.snapshot_transfer import SnapshotTransfer

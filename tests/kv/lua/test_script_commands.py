@@ -7,7 +7,7 @@ from tests.kv.redis_server import needs_redis
 from tests.kv.server import START_MS, Server
 
 from quorate.kv.data.script_store import MAX_EVALUATED_SCRIPTS, MAX_FUNCTIONS, sha_of
-from quorate.node.commands.catalogue import COMMANDS
+from quorate.node.parts import COMMANDS
 from quorate.protocol.replies import NULL_ARRAY, OK
 
 ENDLESS = "redis.call('INCR', 'n') while true do end"

@@ -29,7 +29,7 @@ def test_idle_waiter_that_has_gone_takes_nothing(cluster, leave):
     cluster.call("RPUSH k x")
     assert (waiter.is_closed, waiter.take()) == (True, b"")
     assert (cluster.call("KEYS *"), cluster.attempts()) == ([b"k"], 0)
-    assert not cluster.follower.node.gateway.listeners.interest.is_active
+    assert not cluster.follower.node.parts.interest.is_active
 
 
 @each_departure

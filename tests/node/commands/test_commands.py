@@ -9,8 +9,8 @@ import pytest
 from tests.node.cluster import Cluster
 
 from quorate.kv.table.definition import Command
-from quorate.node.commands.catalogue import COMMAND_TABLE
 from quorate.node.limits import NodeLimits
+from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS
 from quorate.wire.resp_limits import LargeRequestLimits
 

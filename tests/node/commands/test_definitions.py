@@ -5,8 +5,8 @@ import pytest
 from quorate.kv.table.definition import Family, Returns
 from quorate.node.calls.reply_estimates import answered_keys
 from quorate.node.calls.shown_arguments import shown_arguments
-from quorate.node.commands.catalogue import COMMANDS
 from quorate.node.parsing.definition import admission_of
+from quorate.node.parts import COMMANDS
 
 WITH_PASSWORD = [
     name

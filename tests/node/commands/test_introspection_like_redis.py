@@ -8,7 +8,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import Cluster
 from tests.node.commands.both import Both, as_dict, calls_of
 
-from quorate.node.commands.catalogue import COMMANDS
+from quorate.node.parts import COMMANDS
 
 pytestmark = needs_redis(7, 2)
 

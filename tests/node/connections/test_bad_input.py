@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.node.cluster import Cluster
 
-from quorate.node.commands.catalogue import COMMANDS
+from quorate.node.parts import COMMANDS
 
 MEBIBYTE = 1024 * 1024
 

@@ -14,6 +14,7 @@ from tests.node.cluster import Cluster
 
 from quorate.node.calls.request_sizes import pending_bytes
 from quorate.node.limits import NodeLimits
+from quorate.node.requests.pending import PendingRequests
 from quorate.raft.messages import Forward, ReadIndex
 from quorate.replica.settings import SessionLimits
 
@@ -812,7 +813,7 @@ def test_idle_connections_are_small(cluster):
 
 
 def test_a_write_of_the_node_itself_makes_no_cycle_of_references(cluster):
-    slot = without_leader(cluster).node.gateway.write_first(b"", cluster.now)
+    slot = without_leader(cluster).node.parts.get(PendingRequests).add_first(b"", cluster.now)
     assert not slot.connection.is_last(slot)
 
 

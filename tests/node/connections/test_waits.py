@@ -4,18 +4,22 @@ import pytest
 from tests.node.cluster import SECOND, Cluster
 
 from quorate.node.authorizer import FREE_REFUSALS, REFUSALS_PER_S
+from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Answers, Connection
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
 from quorate.node.limits import NodeLimits
+from quorate.node.serving.watch import ServingWatch
+from quorate.node.turn import Turn
 
 
 class Waiting:
     """A `WaitList` with connections, and a record of the waits that have ended."""
 
     def __init__(self):
-        self.waits = WaitList()
+        parts = Cluster(1).run_until_led().node.parts
+        self.waits, self.timers = parts.get(WaitList), parts.timers
+        parts.get(ServingWatch).set_timer(None)
         self.active = {}
         self.ended = []
 
@@ -37,8 +41,8 @@ def node():
 def test_each_wait_has_its_own_deadline(node):
     for connection_id, deadline in [(1, 30), (2, 10), (3, None), (4, 20)]:
         node.begin(node.connect(connection_id), WaitReason.LOGIN, deadline)
-    while (due := node.waits.deadline()) is not None:
-        node.waits.end_due(due)
+    while (due := node.timers.deadline(0)) is not None:
+        node.timers.advance(Turn(due))
     assert node.ended == [(2, 10), (4, 20), (1, 30)]
     assert list(node.active) == [2, 4, 1]
 
@@ -46,10 +50,10 @@ def test_each_wait_has_its_own_deadline(node):
 def test_woken_connections_resume_once_and_in_the_order_in_which_they_began_to_wait(node):
     first, second = (node.begin(node.connect(n), WaitReason.USERS, 50) for n in (2, 1))
     for connection in (second, first, second):
-        node.waits.wake(connection, WaitReason.USERS)
-    node.waits.end_due(1)
+        node.waits.end_soon(connection, WaitReason.USERS)
+    node.timers.advance(Turn(1))
     assert node.ended == [(2, 1), (1, 1)]
-    assert (first.wait, node.waits.deadline()) == (None, None)
+    assert (first.wait, node.timers.deadline(0)) == (None, None)
 
 
 def test_neither_another_reason_nor_an_earlier_deadline_ends_a_wait(node):
@@ -57,8 +61,8 @@ def test_neither_another_reason_nor_an_earlier_deadline_ends_a_wait(node):
     connection = node.begin(node.connect(2), WaitReason.BACKUP_PIECE, 10)
     node.waits.end(connection, 5)
     node.begin(connection, WaitReason.PENALTY, 30)
-    node.waits.wake(connection, WaitReason.BACKUP_PIECE)
-    node.waits.end_due(29)
+    node.waits.end_soon(connection, WaitReason.BACKUP_PIECE)
+    node.timers.advance(Turn(29))
     assert node.ended == [(2, 5)]
 
 

@@ -6,7 +6,7 @@ import pytest
 from tests.node.cluster import LEVEL_1, SECOND, Cluster
 from tests.node.members.test_levels import ask, restart, use_levels
 
-from quorate.node.commands.catalogue import COMMAND_TABLE
+from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS
 
 MEBIBYTE = 1024 * 1024

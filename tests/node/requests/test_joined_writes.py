@@ -9,7 +9,7 @@ from tests.node.cluster import Cluster, encode
 from quorate.codec.batch import Submission, decode_batch
 from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.pending import MAX_JOINED_BYTES
+from quorate.node.requests.pending import MAX_JOINED_BYTES, PendingRequests
 from quorate.raft.entry import EntryKind
 from quorate.replica.settings import SessionLimits
 
@@ -117,7 +117,7 @@ def test_joined_size_is_bounded():
     command = encode("SET", "k", "v" * 1000)
     most = MAX_JOINED_BYTES // (1000 + REQUEST_BYTES)
     client.send_raw(command * (3 * most))
-    pending = server.node.gateway._pending  # noqa: SLF001 - how they are kept is seen nowhere else
+    pending = server.node.parts.get(PendingRequests)
     server.read_clients()
     for slot in pending.unanswered:
         slots.add(slot)

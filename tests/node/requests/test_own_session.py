@@ -27,14 +27,23 @@ from quorate.codec.batch import (
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.reads import read
 from quorate.node.auth.known_users import KnownUsers
-from quorate.node.auth.logins import Logins
-from quorate.node.gateway import Gateway
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.gateway import Gateway, OpenConnections
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.serving_state import ServingState
+from quorate.node.parsing.parser import Parser
+from quorate.node.parts import COMMAND_TABLE, PARTS
 from quorate.node.ready import GatewayReady
-from quorate.node.requests.own_session import OwnSession
-from quorate.protocol.status import Statistics
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.requests.timeouts import Timeouts
+from quorate.node.responder import Responder, SettledReplies
+from quorate.node.service import TABLE
+from quorate.node.settings import NodeSettings
+from quorate.node.turn import NodeParts
+from quorate.protocol.status import NodeInfo, Statistics
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.replica.jobs import Jobs
@@ -53,6 +62,15 @@ SECOND = 1_000_000
 LIMITS = NodeLimits(own_window=8, retry_delay_us=500)
 SESSION_LIMITS = SessionLimits(ordered_window=10, ttl_ms=20_000)
 KEY = b"k"
+REQUEST_PARTS = {
+    ConnectionTable,
+    OpenConnections,
+    PendingRequests,
+    ReadQueue,
+    Responder,
+    SettledReplies,
+    Timeouts,
+}
 
 
 class Connection:
@@ -70,7 +88,7 @@ class Replica:
     def __init__(self, world):
         self.world = world
         self.state = world.state
-        self.raft = SimpleNamespace(me=1)  # only logins ask for more
+        self.raft = SimpleNamespace(me=1, current_term=0)  # only logins ask for more
         self.moved_at = None
         taker = SnapshotTaker(SnapshotSettings())
         self.jobs = Jobs(None, taker)
@@ -120,15 +138,13 @@ class World:
         self.under_way.clear()
         self.reads.clear()
         self.placed_reads = ReadsBeforeWrites()
-        own_session = OwnSession(NODE, self.boot, LIMITS)
-        replica, statistics = Replica(self), Statistics()
-        logins = Logins(KnownUsers(), statistics.denials)
-        # Clients send writes only.
-        parts = SimpleNamespace(
-            replica=replica, limits=LIMITS, statistics=statistics, logins=logins, meter=Meter()
-        )
-        parts.overview = SimpleNamespace(serving=ServingState(""), election_timeout_us=SECOND)
-        self.gateway = Gateway(replica, own_session, parts, LIMITS)
+        identity, settings = SimpleNamespace(node=NODE, boot=self.boot), NodeSettings(limits=LIMITS)
+        self.parts = parts = NodeParts(Replica(self), identity, settings, NodeInfo(), TABLE, 0)
+        overview = object.__new__(Overview)  # no client asks about the node
+        overview.serving = ServingState("")
+        parts.share(overview, Statistics(), Meter(), KnownUsers(), Parser(COMMAND_TABLE, LIMITS))
+        parts.start([kind for kind in PARTS if kind in REQUEST_PARTS])
+        self.gateway = Gateway(parts)
         self.connections = [self.connect() for _ in range(3)]
 
     def connect(self):
@@ -162,13 +178,13 @@ class World:
         """Chooses the outcome of a submission."""
         match self.rng.randrange(7):
             case 0:
-                self.gateway.take_report(NotProposed(ticket), self.now)
+                self.parts.tickets.deliver(NotProposed(ticket), self.now)
             case 1:
                 self.apply(operation)
-                self.gateway.take_report(Interrupted(ticket), self.now)
+                self.parts.tickets.deliver(Interrupted(ticket), self.now)
             case 2:
                 self.ghosts.append(operation)
-                self.gateway.take_report(Interrupted(ticket), self.now)
+                self.parts.tickets.deliver(Interrupted(ticket), self.now)
             case _:
                 self.execute((ticket, operation), repeat=self.rng.random() < 0.2)
 
@@ -206,7 +222,7 @@ class World:
         result = self.apply(operation)
         if repeat:
             self.ghosts.append(operation)
-        self.gateway.take_report(Completed(ticket, result), self.now)
+        self.parts.tickets.deliver(Completed(ticket, result), self.now)
 
     def apply(self, operation):
         self.index += 1
@@ -215,23 +231,25 @@ class World:
         entry = Entry(self.index, 1, self.time_ms, EntryKind.DATA, data)
         (result,) = self.state.apply(entry, self.placed_reads)
         for answer in self.placed_reads.take_answered():
-            self.gateway.take_report(answer, self.now)
+            self.parts.tickets.deliver(answer, self.now)
         return result
 
     def serve_reads(self):
         for ticket, query in self.reads.items():
-            self.gateway.take_report(ReadReady(ticket, query), self.now)
+            self.parts.tickets.deliver(ReadReady(ticket, query), self.now)
         self.reads.clear()
 
     # ------------------------------------------------------------------ its driver
 
     def turn(self):
         for _ in range(100):
-            ready = GatewayReady()
-            self.gateway.advance(ready, self.now, can_submit=self.has_leader)
+            turn = self.parts.turn
+            turn.now, turn.can_submit = self.now, self.has_leader
+            self.parts.run_pass(turn)
+            ready, turn.ready = turn.ready, GatewayReady()
             for number, data in ready.replies:
                 self.receive(number, data)
-            due = self.gateway.deadline(self.now)
+            due = self.parts.deadline(self.now)
             if due is None or due > self.now:
                 break
         else:
@@ -327,7 +345,7 @@ def test_interrupted_opening_is_repeated():
     world = Quiet()
     world.turn()
     ticket, first = world.take_only(OpenSession)
-    world.gateway.take_report(Interrupted(ticket), world.now)
+    world.parts.tickets.deliver(Interrupted(ticket), world.now)
     world.now += LIMITS.retry_delay_us
     world.turn()
     assert world.take_only(OpenSession)[1] == first
@@ -337,7 +355,7 @@ def test_refused_opening_is_repeated():
     world = Quiet()
     world.turn()
     ticket, first = world.take_only(OpenSession)
-    world.gateway.take_report(NotProposed(ticket), world.now)
+    world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.turn()
     assert world.under_way == []
     world.now += LIMITS.retry_delay_us
@@ -369,7 +387,7 @@ def test_impossible_outcome_is_unknown(nonsense):
     ticket, operation = world.take_only(Submission)
     world.apply(operation)
     result = SubmissionOutcomes((nonsense, b"\x02"))
-    world.gateway.take_report(Completed(ticket, result, from_peer=True), world.now)
+    world.parts.tickets.deliver(Completed(ticket, result, from_peer=True), world.now)
     world.turn()
     assert world.replies(0) == ["UNKNOWN", 2]
     # The node continues with the next number.
@@ -415,12 +433,12 @@ def test_acked_follows_answers():
     # The leader executes all three in order, but the answer to the first arrives last.
     results = [(ticket, world.apply(operation)) for ticket, operation in [first, *others]]
     for ticket, result in results[1:]:
-        world.gateway.take_report(Completed(ticket, result), world.now)
+        world.parts.tickets.deliver(Completed(ticket, result), world.now)
     world.write(1, b"y")
     ((_, submission),) = world.under_way
     assert isinstance(submission, Submission)
     assert (submission.acked, submission.first_seq) == (0, 4)
-    world.gateway.take_report(Completed(*results[0]), world.now)
+    world.parts.tickets.deliver(Completed(*results[0]), world.now)
     world.write(2, b"z")
     assert isinstance(submission := world.under_way[-1][1], Submission)
     assert (submission.acked, submission.first_seq) == (3, 5)
@@ -433,7 +451,7 @@ def test_loss_repeats_everything_once():
         world.write(client, b"x")
     lost, world.under_way = world.under_way, []
     for ticket, _ in lost:
-        world.gateway.take_report(Interrupted(ticket), world.now)
+        world.parts.tickets.deliver(Interrupted(ticket), world.now)
         world.turn()
     world.now += LIMITS.retry_delay_us
     world.turn()
@@ -450,7 +468,7 @@ def test_refusal_repeats_nothing_that_is_in_the_log():
         world.write(client, b"x")
     (_, *refused), world.under_way = world.under_way, []
     for ticket, _ in refused:
-        world.gateway.take_report(NotProposed(ticket), world.now)
+        world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.now += LIMITS.retry_delay_us
     world.turn()
     _, submission = world.take_only(Submission)
@@ -474,7 +492,7 @@ def test_abandoned_later_write_is_unknown():
     #    about to end, so the timeout of the first write counts from its arrival.
     world = Quiet()
     world.open()
-    world.gateway.leave()
+    world.parts.get(PendingRequests).leave()
     world.read(0)
     world.write(0, b"a")
     world.now += 1000
@@ -486,7 +504,7 @@ def test_abandoned_later_write_is_unknown():
     #    out.
     world.now += LIMITS.command_timeout_us - 2000
     for ticket, _ in world.under_way:
-        world.gateway.take_report(NotProposed(ticket), world.now)
+        world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.under_way = []
     world.now += 1000
     world.turn()
@@ -504,11 +522,11 @@ def test_refused_write_was_not_executed():
     world.write(0, b"a")
     for _ in range(3):
         ticket, _ = world.take_only(Submission)
-        world.gateway.take_report(NotProposed(ticket), world.now)
+        world.parts.tickets.deliver(NotProposed(ticket), world.now)
         world.now += LIMITS.retry_delay_us
         world.turn()
     ticket, _ = world.take_only(Submission)
-    world.gateway.take_report(NotProposed(ticket), world.now)
+    world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.has_leader = False
     world.now = LIMITS.command_timeout_us
     world.turn()
@@ -555,7 +573,7 @@ def test_expired_writes_are_not_repeated():
     world.execute(first, repeat=False)
     world.turn()
     world.execute(world.take_only(OpenSession), repeat=False)
-    world.gateway.take_report(Interrupted(second[0]), world.now)
+    world.parts.tickets.deliver(Interrupted(second[0]), world.now)
     world.now += LIMITS.retry_delay_us
     world.turn()
     assert world.under_way == []
@@ -579,13 +597,13 @@ def test_refused_call_was_not_executed():
     world = Quiet()
     world.open()
     for ticket, _ in [call(world, "QUORATE.SESSION")]:
-        world.gateway.take_report(NotProposed(ticket), world.now)
+        world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.turn()
     assert world.under_way == []
     world.now += LIMITS.retry_delay_us
     world.turn()
     ticket, _ = world.take_only(OpenSession)
-    world.gateway.take_report(NotProposed(ticket), world.now)
+    world.parts.tickets.deliver(NotProposed(ticket), world.now)
     world.has_leader = False
     world.now = LIMITS.command_timeout_us
     world.turn()
@@ -599,7 +617,7 @@ def test_abandoned_call_is_not_repeated():
     world.now += LIMITS.command_timeout_us
     world.turn()
     assert world.replies(0) == ["UNKNOWN"]
-    world.gateway.take_report(Interrupted(ticket), world.now)
+    world.parts.tickets.deliver(Interrupted(ticket), world.now)
     world.now += LIMITS.retry_delay_us
     world.turn()
     assert world.under_way == []
@@ -614,7 +632,7 @@ def test_refusal_speaks_for_one_submission():
     (session,) = world.replies(0)
     ticket, operation = call(world, f"ONCE {session} 1 0 APPEND k a")
     world.apply(operation)
-    world.gateway.take_report(Interrupted(ticket), world.now)
+    world.parts.tickets.deliver(Interrupted(ticket), world.now)
     world.now += LIMITS.retry_delay_us
     world.turn()
     # 2. The session expires before the second submission. The client sent the write only once, so

@@ -1,15 +1,17 @@
 """Many invalidations leave over several turns, and too many become one for all keys."""
 
 import pytest
+from tests.node.cluster import Cluster
 
 from quorate.kv.data.events.records import AllKeysChanged, KeyChanged, KeysTracked
-from quorate.kv.data.events.stream import KeyInterest
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Answers, Connection
 from quorate.node.connections.memory import ClientMemory
 from quorate.node.connections.tracker import TrackingOptions
 from quorate.node.limits import NodeLimits
 from quorate.node.tracking.fan_out import MAX_WAITING_KEYS, PUSHES_AT_A_TIME
 from quorate.node.tracking.trackers import KEYS_PER_MESSAGE, Trackers
+from quorate.node.turn import Turn
 from quorate.wire.resp_reply import encode_push
 
 LIMITS = NodeLimits()
@@ -18,8 +20,9 @@ LIMITS = NodeLimits()
 class Node:
     def __init__(self, clients, prefixes=()):
         self.memory = ClientMemory(LIMITS)
-        self.connections = {}
-        self.trackers = Trackers(self.connections, KeyInterest(), LIMITS.tracking_bytes)
+        parts = Cluster(1).run_until_led().node.parts
+        self.connections = parts.get(ConnectionTable).by_id
+        self.trackers = parts.get(Trackers)
         for number in range(1, clients + 1):
             connection = Connection(number, LIMITS, self.memory, Answers(), {})
             connection.state.protocol = 3
@@ -29,9 +32,9 @@ class Node:
     def turns(self, events):
         """Yields the output of all connections for each turn."""
         for event in events:
-            self.trackers.take_event(event)
+            self.trackers.take_event(event, 0)
         while True:
-            self.trackers.advance(can_serve=True)
+            self.trackers.advance(Turn(0))
             self.memory.begin_turn()
             yield [connection.take_output() for connection in self.connections.values()]
             if not self.trackers.needs_turn:
@@ -69,9 +72,9 @@ def test_prefixes_that_many_track():
 def test_changes_during_a_broadcast_share_the_next_one():
     node, keys = Node(3 * PUSHES_AT_A_TIME, [b""]), names(3)
     for key in keys:
-        node.trackers.take_event(KeyChanged(key, 0))
+        node.trackers.take_event(KeyChanged(key, 0), 0)
         if key != keys[-1]:
-            node.trackers.advance(can_serve=True)
+            node.trackers.advance(Turn(0))
     outputs = {b"".join(each) for each in zip(*node.turns([]), strict=True)}
     assert outputs == {message(keys[:1]) + message(keys[1:])}
 

@@ -7,6 +7,7 @@ from tests.node.tracking.caller import Caller, invalidations
 from quorate.node.limits import NodeLimits
 from quorate.node.tracking.fan_out import PUSHES_AT_A_TIME
 from quorate.node.tracking.prefix_table import MAX_PREFIX_BYTES, MAX_PREFIXES_OF_CONNECTION
+from quorate.node.tracking.trackers import Trackers
 from quorate.raft.messages import ForwardAnswer
 from quorate.replica.settings import SnapshotSettings
 
@@ -225,9 +226,9 @@ def test_nothing_remains_of_the_last_tracker(cluster, ending):
     for client in clients:
         client.send(ending)
     assert counts(observer) == [0, 0, 0, 0]
-    gateway = cluster.followers[0].node.gateway
-    assert not gateway.listeners.interest.is_active
-    assert not gateway.listeners.trackers.is_used
+    parts = cluster.followers[0].node.parts
+    assert not parts.interest.is_active
+    assert not parts.get(Trackers).is_awake
 
 
 def test_prefixes_have_limits(cluster):

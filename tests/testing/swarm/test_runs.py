@@ -9,7 +9,7 @@ from tests.faults.plants import raft_plants, storage_plants
 from tests.simulation.cluster import started
 
 from quorate.kv.catalogue import COMMANDS
-from quorate.node.open_connections import OpenConnections
+from quorate.node.gateway import OpenConnections
 from quorate.raft.configuration import NodeId
 from quorate.raft.core import Raft
 from quorate.testing.simulator.checks.healing import check_memory

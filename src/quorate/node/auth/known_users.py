@@ -44,6 +44,11 @@ class KnownUsers:
         self.users = self._replicated
         self._add_admin()
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether there is nothing to refresh or to propose."""
+        return self._reported is None and self.admin_change is None
+
     def report(self, users: Users) -> None:
         """Notes the users of a `UsersChanged`. They take effect at the next `refresh`."""
         self._reported = users

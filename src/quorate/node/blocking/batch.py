@@ -29,6 +29,3 @@ class NextBatch:
     @property
     def is_empty(self) -> bool:
         return not (self.arrivals or self.readers or self.pushes)
-
-    def add_push(self, database: int, key: bytes) -> None:
-        self.pushes[database, key] = self.pushes.get((database, key), 0) + 1

@@ -19,9 +19,8 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from quorate.kv.data.events.stream import KeyInterest
+from quorate.kv.data.events.records import AllKeysChanged, Attempted, Event, KeyChanged
 from quorate.kv.errors import RefusedError
-from quorate.kv.reads import Query
 from quorate.kv.writes import TOO_LATE
 from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
@@ -34,21 +33,20 @@ from quorate.node.blocking.read_groups import ReadGroups
 from quorate.node.blocking.shared_replies import SharedReplies
 from quorate.node.calls.request_sizes import REQUEST_BYTES
 from quorate.node.calls.requests import EMPTY_QUERY, Read
+from quorate.node.calls.results import UNKNOWN
+from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
 from quorate.node.connections.waiter import Source, Waiter
-from quorate.node.monitoring.serving_state import ServingState
+from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.sources import BlockedCounts
 from quorate.node.parsing.parser import Parser
-from quorate.node.ready import GatewayReady
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.requests.results import UNKNOWN
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import ErrorReply, NullArray, Reply
 from quorate.protocol.status import Statistics
 from quorate.raft.deadlines import earliest
-from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_error, encode_integer
 
 WAITER_BYTES: Final = 4 * 1024
@@ -57,61 +55,46 @@ MAX_SERVED: Final = 250
 """How many queues and waiters are served at a time, so that the node keeps answering its peers."""
 READERS_PER_SERVED: Final = 4
 """This many readers count as one. They share a reply, or their reads run in slices."""
+_SLEEP_AFTER_US: Final = 1_000_000
 
 _UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
 
-class BlockedClients:
-    """The waiters of one node.
+class BlockedClients(NodePart):
+    """The waiters of one node. It sleeps when it has had no waiter and no push for a while."""
 
-    Attributes:
-        queues: the idle waiters. The gateway reports changed keys to it.
-        tickets: decides which elements this node may take. The gateway reports attempts to it.
-        attempts: the writes for waiters; read-only.
-        batch: the dispatcher reports pushes to it.
-        groups: the gateway reports their read indexes to it.
-    """
-
-    def __init__(
-        self,
-        replica: Replica[Query, Reply],
-        *,
-        serving: ServingState,
-        statistics: Statistics,
-        parser: Parser,
-        authorizer: Authorizer,
-        waits: WaitList,
-        pending: PendingRequests,
-        interest: KeyInterest,
-    ) -> None:
-        self.queues = WaitQueues(interest)
-        self.claims = Claims(replica.raft.me, self.queues)
-        self.batch = NextBatch()
-        self.groups = ReadGroups(pending)
-        self._shared = SharedReplies(replica, parser)
-        self._replica = replica
-        self._serving = serving
-        self._parser = parser
-        self._authorizer = authorizer
-        self._waits = waits
-        self._pending = pending
-        self._probes = Probes(replica)
-        self.attempts = Attempts(pending.node_writes, statistics)
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._replica = parts.replica
+        self._serving = parts.get(Overview).serving
+        self._parser = parts.get(Parser)
+        self._authorizer = parts.get(Authorizer)
+        self._table = parts.get(ConnectionTable)
+        self._waits = parts.get(WaitList)
+        self._pending = parts.get(PendingRequests)
+        self._queues = WaitQueues(parts.interest)
+        self.claims = Claims(parts.replica.raft.me, self._queues)
+        self.attempts = Attempts(self._pending.node_writes, parts.get(Statistics))
+        self._batch = NextBatch()
+        self._groups = ReadGroups(self._pending.reads)
+        self._shared = SharedReplies(parts.replica, self._parser)
+        self._probes = Probes(parts.replica)
         self._waiters: dict[int, Waiter] = {}  # by connection id
         self._bytes = 0
         self._arrivals = count()
+        self._used_at = 0
+        parts.listen(self, Attempted, KeyChanged, AllKeysChanged)
+        self.sleep()
 
     def counts(self) -> BlockedCounts:
         return count_blocked(self._waiters.values())
 
-    @property
     def waiting_since(self) -> int | None:
-        """When the oldest attempt in flight began."""
         return self.attempts.waiting_since
 
     @property
     def _can_serve(self) -> bool:
-        return self._authorizer.refusal is None and not self._serving.reason_not_to_serve
+        return self.parts.turn.refusal is None and not self._serving.reason_not_to_serve
 
     # ------------------------------------------------------------------ arrival
 
@@ -126,6 +109,7 @@ class BlockedClients:
             _close(connection)
             return
         self._check_memory(waiter)
+        self.wake()
         self._waiters[connection.id] = waiter
         self._bytes += waiter.size
         waiter.rank = (waiter.rank[0], next(self._arrivals))
@@ -134,10 +118,10 @@ class BlockedClients:
             return
         waiter.is_new = True
         if waiter.demand.count:
-            self.batch.arrivals.append(waiter)
-            self.queues.add(waiter)
+            self._batch.arrivals.append(waiter)
+            self._queues.add(waiter)
         else:
-            self.batch.readers.append(waiter)
+            self._batch.readers.append(waiter)
         self._wait(waiter)
 
     def _check_memory(self, waiter: Waiter) -> None:
@@ -146,18 +130,27 @@ class BlockedClients:
         if self._bytes + waiter.size > most:
             raise RefusedError(f"blocked clients exceed maximum allowed memory ({most} bytes)")
 
-    def end_batch(self, now: int, *, can_submit: bool) -> None:
+    def add_push(self, database: int, key: bytes) -> None:
+        """Notes a push in the node's next batch, which an attempt may follow."""
+        self.wake()
+        pushes = self._batch.pushes
+        pushes[database, key] = pushes.get((database, key), 0) + 1
+
+    def submit(self, turn: Turn) -> None:
         """Makes the attempts that join the node's next batch. Other new waiters begin to read."""
-        batch = self.batch
-        if self.queues.has_waiters and self._can_serve and self._may_probe:
+        batch, now = self._batch, turn.now
+        if not turn.ends_batch or batch.is_empty or self._table.killed:
+            return
+        self._used_at = now
+        if self._queues.has_waiters and self._can_serve and self._may_probe:
             left = self._serve_changed(now)
             for (database, key), pushes in batch.pushes.items():
-                for source in self.queues.sources_at(database, key):
-                    if can_submit and left > 0:
+                for source in self._queues.sources_at(database, key):
+                    if turn.can_submit and left > 0:
                         left -= self._follow_pushes(source, min(pushes, left), now)
         self._request_read_indexes(batch.arrivals, now)
         if batch.readers:
-            self.groups.add(batch.readers, now)
+            self._groups.add(batch.readers, now)
             batch.readers = []
         batch.arrivals.clear()
         batch.pushes.clear()
@@ -171,7 +164,7 @@ class BlockedClients:
 
     def _request_read_index(self, waiter: Waiter, now: int) -> None:
         waiter.is_new = False
-        self.queues.remove(waiter)
+        self._queues.remove(waiter)
         self._stop_waiting(waiter.connection, now)
         read = Read(EMPTY_QUERY, partial(self._examine, waiter))
         slot = self._pending.add(waiter.connection, read, size=REQUEST_BYTES, now=now)
@@ -188,7 +181,7 @@ class BlockedClients:
 
     def _examine_confirmed(self, now: int) -> None:
         """Answers or queues the readers whose group has its read index."""
-        confirmed = self.groups.confirmed
+        confirmed = self._groups.confirmed
         known: dict[Source, int | None] = {}
         for _ in range(min(len(confirmed), READERS_PER_SERVED * MAX_SERVED)):
             waiter = confirmed.popleft()
@@ -201,7 +194,7 @@ class BlockedClients:
             elif waiter.is_due:
                 self._serve_reader(waiter, now)
             else:
-                self.queues.add(waiter)
+                self._queues.add(waiter)
         self._shared.clear()
 
     def _read_again(self, waiter: Waiter, now: int) -> None:
@@ -241,15 +234,15 @@ class BlockedClients:
         elif waiter.is_due:
             self._serve(waiter, waiter.sources[0], 1, now)
         else:
-            self.queues.add(waiter)
+            self._queues.add(waiter)
             self._wait(waiter)
 
     # ------------------------------------------------------------------ serving
 
     @property
     def is_active(self) -> bool:
-        """Whether `advance` may have something to do."""
-        attempts, groups = self.attempts, self.groups
+        """Whether `serve` may have something to do."""
+        attempts, groups = self.attempts, self._groups
         if self._waiters or attempts.outcomes or attempts.lines:
             return True
         return bool(groups.waiting) or bool(groups.confirmed)
@@ -260,40 +253,64 @@ class BlockedClients:
 
     @property
     def _may_examine(self) -> bool:
-        return bool(self.groups.confirmed) and not self._replica.jobs.is_busy
+        return bool(self._groups.confirmed) and not self._replica.jobs.is_busy
 
     def deadline(self, now: int) -> int | None:
-        """Returns when to call `advance`, while `is_active`."""
+        if not self.is_active:
+            return None
         if self.attempts.outcomes or self.attempts.lines:
             return now
-        if self._may_examine or (self.queues.changed and self._may_probe):
+        if self._may_examine or (self._queues.changed and self._may_probe):
             return now
-        return earliest(self.claims.deadline(), self.groups.deadline())
+        return earliest(self.claims.deadline(), self._groups.deadline())
 
-    def advance(self, ready: GatewayReady, now: int) -> None:
+    def take_event(self, event: Event, _now: int) -> None:
+        if isinstance(event, Attempted):
+            self.claims.note(event)
+        elif isinstance(event, (KeyChanged, AllKeysChanged)):
+            self._queues.take_event(event)
+
+    def has_work(self, _turn: Turn) -> bool:
+        return self.is_active
+
+    def end_turn(self, turn: Turn) -> None:
+        if self.is_active:
+            self._used_at = turn.now
+            turn.note_listener()
+        elif (
+            turn.now >= self._used_at + _SLEEP_AFTER_US
+            and self._batch.is_empty
+            and not self.attempts.connections
+        ):
+            self.sleep()
+
+    def serve(self, turn: Turn) -> None:
         """Handles the outcomes of attempts, and serves the queues of changed keys."""
-        attempts = self.attempts
+        if not self.is_active:
+            return
+        attempts, now = self.attempts, turn.now
         outcomes, attempts.outcomes = attempts.outcomes, []
         for outcome in outcomes:
             self._take_outcome(outcome, now)
         if attempts.held:
             attempts.put_back_held(now)
         if attempts.lines:
-            ready.audit, attempts.lines = (*ready.audit, *attempts.lines), []
+            turn.ready.log(*attempts.lines)
+            attempts.lines.clear()
         self.claims.expire(now)
         if not self._can_serve:
-            self.close_all()
-            self.queues.changed.clear()
-        if self.groups.waiting:
-            self._request_read_indexes(self.groups.take_overdue(now), now)
+            self._close_all()
+            self._queues.changed.clear()
+        if self._groups.waiting:
+            self._request_read_indexes(self._groups.take_overdue(now), now)
         if self._may_examine:
             self._examine_confirmed(now)
-        if self.queues.changed and self._may_probe:
+        if self._queues.changed and self._may_probe:
             self._serve_changed(now)
 
     def _serve_changed(self, now: int) -> int:
         """Serves the queues of changed keys; returns the rest of `MAX_SERVED`."""
-        changed, left = self.queues.changed, MAX_SERVED
+        changed, left = self._queues.changed, MAX_SERVED
         while changed and left > 0:
             left -= max(1, self._serve_queue(changed.popitem(last=False)[0], left, now))
         self._shared.clear()
@@ -301,7 +318,7 @@ class BlockedClients:
 
     def _serve_queue(self, source: Source, most: int, now: int) -> int:
         """Serves the waiters that can get something, up to `most`; returns how many it served."""
-        waiter, supply = self.queues.first(source), self._probes.supply(source)
+        waiter, supply = self._queues.first(source), self._probes.supply(source)
         assert waiter is not None, "only a source with a queue counts as changed"
         if supply and not waiter.demand.count:
             return self._serve_readers(source, READERS_PER_SERVED * most, now) // READERS_PER_SERVED
@@ -309,23 +326,23 @@ class BlockedClients:
         has_failed = supply is None and waiter.demand.ends_on_error
         serves_all = has_failed and not self.claims.has_claim(source)
         for served in range(most):
-            waiter = self.queues.first(source)
+            waiter = self._queues.first(source)
             if waiter is None:
                 return served
             share = 1 if serves_all else self.claims.share(source, supply or 0, now)
             if not share and not (supply == 0 and self.claims.take_loss(source)):
                 return served
             self._serve(waiter, source, max(1, share), now)
-        self.queues.note_change(source)
+        self._queues.note_change(source)
         return most
 
     def _serve_readers(self, source: Source, most: int, now: int) -> int:
         for served in range(most):
-            waiter = self.queues.first(source)
+            waiter = self._queues.first(source)
             if waiter is None:
                 return served
             self._serve_reader(waiter, now)
-        self.queues.note_change(source)
+        self._queues.note_change(source)
         return most
 
     def _serve_reader(self, waiter: Waiter, now: int) -> None:
@@ -342,10 +359,10 @@ class BlockedClients:
             return 1
         share = self.claims.share_of_pushed(source, pushes)
         while share > 0:
-            waiter = self.queues.first(source)
+            waiter = self._queues.first(source)
             if waiter is None or waiter.wants_ticket or not waiter.demand.count:
                 break
-            self.queues.remove(waiter)
+            self._queues.remove(waiter)
             if self._is_permitted(waiter, now):
                 self._attempt(
                     waiter, self.claims.new_ticket(), now, is_speculative=waiter.was_empty
@@ -355,7 +372,7 @@ class BlockedClients:
 
     def _serve(self, waiter: Waiter, source: Source, share: int, now: int) -> None:
         """Executes a call, or gives its client the ticket. It may claim `share` elements."""
-        self.queues.remove(waiter)
+        self._queues.remove(waiter)
         waiter.is_due = False
         elements = min(share, waiter.demand.count)
         if not self._is_permitted(waiter, now):
@@ -417,12 +434,12 @@ class BlockedClients:
         if waiter.is_ending:
             self._finish(waiter, waiter.last_reply, now)
         else:
-            self.queues.add(waiter)
+            self._queues.add(waiter)
 
-    def machine_replaced(self) -> None:
+    def machine_replaced(self, _now: int) -> None:
         """Looks at all waiters again, because a snapshot has skipped events."""
         self.claims.release_all()
-        self.queues.note_change_of_all()
+        self._queues.note_change_of_all()
 
     # ------------------------------------------------------------------ the end
 
@@ -432,17 +449,20 @@ class BlockedClients:
         if waiter is None or waiter.is_ending:
             return False
         waiter.end_with(_UNBLOCKED if with_error else 0 if waiter.wants_ticket else NullArray())
-        self.queues.remove(waiter)
-        self._waits.wake(waiter.connection, WaitReason.ELEMENT)
+        self._queues.remove(waiter)
+        self._waits.end_soon(waiter.connection, WaitReason.ELEMENT)
         return True
 
-    def close_all(self) -> None:
+    def leave(self) -> None:
+        self._close_all()
+
+    def _close_all(self) -> None:
         """Closes the connections of all waiters. Attempts in flight still give their replies."""
         for waiter in self._waiters.values():
             if not waiter.is_closing:
                 self._close_soon(waiter)
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Removes the waiter of a client that has disconnected, before its wait is ended."""
         waiter = self._waiters.get(connection.id)
         if waiter is not None:
@@ -457,8 +477,8 @@ class BlockedClients:
     def _close_soon(self, waiter: Waiter) -> None:
         waiter.is_closing = waiter.is_ending = True
         waiter.last_reply = b""
-        self.queues.remove(waiter)
-        self._waits.wake(waiter.connection, WaitReason.ELEMENT)
+        self._queues.remove(waiter)
+        self._waits.end_soon(waiter.connection, WaitReason.ELEMENT)
 
     def _wait(self, waiter: Waiter) -> None:
         deadline = self._overdue_at(waiter) if waiter.is_ending else waiter.deadline
@@ -471,7 +491,7 @@ class BlockedClients:
         return waiter.attempted_at + self._parser.limits.command_timeout_us
 
     def _wait_ended(self, waiter: Waiter, now: int) -> None:
-        """Handles a timeout, or an end that `WaitList.wake` has brought forward."""
+        """Handles a timeout, or an end that `WaitList.end_soon` has brought forward."""
         if self._waiters.get(waiter.connection.id) is not waiter:
             return
         if waiter.needs_read_index:  # nil needs a read index
@@ -510,7 +530,7 @@ class BlockedClients:
     def _remove(self, waiter: Waiter) -> None:
         del self._waiters[waiter.connection.id]
         self._bytes -= waiter.size
-        self.queues.remove(waiter)
+        self._queues.remove(waiter)
         waiter.ticket, waiter.is_new = 0, False
 
     def _stop_waiting(self, connection: Connection, now: int) -> None:

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Final
 
 from quorate.node.connections.waiter import Waiter
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.reads_with_writes import PendingReads
 
 GROUP_WAIT_US: Final = 100_000
 """How long a group waits for its read index."""
@@ -26,16 +26,16 @@ class ReadGroups:
         confirmed: the readers whose read index is applied. The caller takes them.
     """
 
-    def __init__(self, pending: PendingRequests) -> None:
+    def __init__(self, reads: PendingReads) -> None:
         self.waiting: dict[int, tuple[int, list[Waiter]]] = {}
         self.confirmed: deque[Waiter] = deque()
-        self._pending = pending
+        self._reads = reads
 
     def add(self, readers: list[Waiter], now: int) -> None:
         """Requests a read index for a group."""
-        self.waiting[self._pending.request_read_index()] = (now + GROUP_WAIT_US, readers)
+        self.waiting[self._reads.request_index(self._confirm)] = (now + GROUP_WAIT_US, readers)
 
-    def confirm(self, ticket: int) -> None:
+    def _confirm(self, ticket: int) -> None:
         """Notes that the state has passed the read index of a group."""
         self.confirmed.extend(self.waiting.pop(ticket)[1])
 
@@ -51,5 +51,5 @@ class ReadGroups:
         while (overdue_at := self.deadline()) is not None and overdue_at <= now:
             ticket = next(iter(self.waiting))
             readers += self.waiting.pop(ticket)[1]
-            self._pending.cancel_read(ticket)
+            self._reads.cancel(ticket)
         return readers

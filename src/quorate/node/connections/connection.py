@@ -617,6 +617,11 @@ class Connection(ConnectionInput):
             if self.wait is not None and self.wait.on_input_end is not None:
                 self.wait.on_input_end()
 
+    def end_input(self) -> None:
+        """Calls `finish`, because the client has closed its side or the node reads no more."""
+        self.has_input_ended = True
+        self.finish()
+
     def slots_not_running(self) -> list[ReplySlot]:
         """Returns the slots that no later event would release after a disconnect."""
         settled = [

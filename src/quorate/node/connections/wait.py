@@ -1,6 +1,6 @@
 """The one way in which a connection waits before the node handles its next request.
 
-A wait ends at its deadline, when `WaitList.wake` reports the awaited event, or when the client
+A wait ends at its deadline, when `WaitList.end_soon` reports the awaited event, or when the client
 disconnects. The end of the client's input and a shutdown shorten only the wait for an element,
 which may have no deadline. Apart from that, every request that was read is still answered.
 

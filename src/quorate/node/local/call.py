@@ -33,7 +33,7 @@ class LocalCall:
         result: the machine's reply or answer, if the call is `ANSWERED`.
         refusal: why the node has refused the call, if it has.
         lacks_version: whether it was refused because its version is not in force.
-        number: its position among the calls of the node.
+        number: greater than that of all earlier calls; 0 until it is added.
         write: the command in the node's session, once it is there.
     """
 

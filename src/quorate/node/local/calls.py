@@ -18,27 +18,28 @@ from typing import Any, cast
 
 from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.commands import LocalCommands
+from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.records import SubmittedWrites
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.replica.outcomes import ReadAnswered, ReadReady, Report
 from quorate.replica.replica import Replica
 from quorate.replica.state_machine import VersionedMachine
 
 
-class LocalCalls:
+class LocalCalls(NodePart):
     """The unanswered calls of a program. Add calls, run a turn of the node, and `take_finished`.
 
-    Its tickets at the replica are negative, and those of the gateway are positive.
-
-    Attributes:
-        wants_commits: set by the driver while the program waits for changes of the state. A
-            follower then learns of each commit at once.
+    The number of a query is its ticket.
     """
 
-    def __init__(self, replica: Replica[Any, Any], commands: LocalCommands) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
         self.wants_commits = False
-        self._replica = replica
-        self._commands = commands
-        self._last_number = 0
+        """Set by the driver while the program waits for changes of the state."""
+        self._replica: Replica[Any, Any] = parts.replica
+        self._tickets = parts.tickets
+        pending = parts.get(PendingRequests)
+        self._commands = LocalCommands(pending.own_session, pending.no_client(), parts.limits)
         self._can_submit = False
         self._catch_up: int | None = None  # the number of a read for the commands in doubt
         self._version_read: int | None = None  # the number of a read for the version in force
@@ -53,7 +54,7 @@ class LocalCalls:
 
     def add(self, call: LocalCall) -> None:
         """Queues a call behind all others."""
-        call.number = number = self._next_number()
+        call.number = number = self._tickets.issue(self if call.command is None else None)
         if call.command is not None:
             self._commands.add(call)
         else:
@@ -70,7 +71,7 @@ class LocalCalls:
             return
         if call.command is None:
             self._forget_query(call.number)
-            self._replica.cancel_read(-call.number)
+            self._replica.cancel_read(call.number)
             call.ending = CallEnding.NOT_EXECUTED
         elif self._commands.withdraw(call):
             call.ending = CallEnding.NOT_EXECUTED
@@ -82,7 +83,7 @@ class LocalCalls:
         ended = [(call, False) for call in self._queries.values()]
         for call, _ in ended:
             self._forget_query(call.number)
-            self._replica.cancel_read(-call.number)
+            self._replica.cancel_read(call.number)
         ended += self._commands.abandon_all()
         self._catch_up = self._version_read = None
         for call, was_sent in sorted(ended, key=lambda each: each[0].number):
@@ -104,59 +105,49 @@ class LocalCalls:
 
     # ------------------------------------------------------------------ the node's turn
 
-    def take_reports(self, reports: list[Report], now: int) -> list[Report]:
-        """Handles the replica's reports on these calls; returns the other reports."""
-        for report in reports:
-            if report.ticket >= 0:
-                continue
-            number = -report.ticket
-            if isinstance(report, ReadReady):
-                if number in self._queries:
-                    self._confirmed[number] = None
-                elif number == self._catch_up:
-                    self._resolve_doubts()
-                elif number == self._version_read:
-                    self._note_version(number)
-            elif isinstance(report, ReadAnswered):
-                if number in self._queries:
-                    self._answer(number, report.result)
-            else:
-                for call, reply in self._commands.take_outcome(report, now):
-                    self._finish(call, CallEnding.ANSWERED, reply)
-        return [report for report in reports if report.ticket >= 0]
+    def take_report(self, report: Report, now: int) -> None:
+        number = report.ticket
+        if isinstance(report, ReadReady):
+            if number in self._queries:
+                self._confirmed[number] = None
+                self._tickets.renew(number, self)  # a later command may still be quicker
+            elif number == self._catch_up:
+                self._resolve_doubts()
+            elif number == self._version_read:
+                self._note_version(number)
+        elif isinstance(report, ReadAnswered):
+            self._answer(number, report.result)
+        else:
+            for call, reply in self._commands.take_outcome(report, now):
+                self._finish(call, CallEnding.ANSWERED, reply)
 
-    def advance(self, now: int, *, can_submit: bool, refusal: bytes | None) -> bool:
-        """Answers queries, and gives the replica what is new or has to be repeated.
-
-        Args:
-            now: the present time.
-            can_submit: whether the cluster takes calls. It needs a leader, for example.
-            refusal: the error with which the node answers all clients while it cannot serve.
-
-        Returns:
-            Whether the replica got new reads.
-        """
-        self._can_submit = can_submit
-        if refusal is not None:
-            self.end_all(refusal.decode().partition(" ")[2].rstrip())
-            return False
+    def end_pass(self, turn: Turn) -> None:
+        """Answers queries, and gives the replica what is new or has to be repeated."""
+        turn.wants_commits = self.wants_commits
+        self._can_submit = turn.can_submit
+        if turn.refusal is not None:
+            self.end_all(turn.refusal.decode().partition(" ")[2].rstrip())
+            return
         if self._confirmed and not self._replica.jobs.is_busy:
             self._answer_confirmed()
-        if not can_submit:
-            return False
+        if not turn.can_submit:
+            return
         if self._commands.expired_id is not None and self._catch_up is None:
-            self._catch_up = self._next_number()
-            self._replica.read(-self._catch_up, None)
-            return True
-        self._submit_commands(now)
+            self._catch_up = self._request_read_index(turn)
+            return
+        self._submit_commands(turn.now)
         if self._version_read is None and self._commands.awaits_version:
-            self._version_read = self._next_number()
-            self._replica.read(-self._version_read, None)
-            return True
-        return bool(self._behind_commands) and self._request_read_indexes()
+            self._version_read = self._request_read_index(turn)
+        elif self._behind_commands and self._request_read_indexes():
+            turn.has_new_reads = True
+
+    def _request_read_index(self, turn: Turn) -> int:
+        ticket = self._tickets.issue(self)
+        self._replica.read(ticket, None)
+        turn.has_new_reads = True
+        return ticket
 
     def deadline(self, now: int) -> int | None:
-        """Returns when `advance` has something to do."""
         if self._confirmed and not self._replica.jobs.is_busy:
             return now
         return self._commands.deadline(now) if self._can_submit else None
@@ -171,7 +162,7 @@ class LocalCalls:
 
     def _submit_commands(self, now: int) -> None:
         for attempt, operation in self._commands.take_submissions(now):
-            ticket = -self._next_number()
+            ticket = self._tickets.issue(self)
             self._commands.session.submitted(ticket, attempt)
             if self._before_no_command:
                 self._put_queries_before(attempt)
@@ -186,7 +177,7 @@ class LocalCalls:
                 number, _ = waiting.popitem(last=False)
                 query = self._queries[number].query
                 self._replica.read_before_write(
-                    -number, query, session=attempt.session, seq=write.seq
+                    number, query, session=attempt.session, seq=write.seq
                 )
 
     def _request_read_indexes(self) -> bool:
@@ -195,7 +186,7 @@ class LocalCalls:
         before = len(waiting)
         while waiting and (command is None or next(iter(waiting)) < command.number):
             number, _ = waiting.popitem(last=False)
-            self._replica.read(-number, None)
+            self._replica.read(number, None)
         return len(waiting) < before
 
     def _resolve_doubts(self) -> None:
@@ -220,16 +211,13 @@ class LocalCalls:
             )
             self._finish(call, CallEnding.NOT_EXECUTED, None)
 
-    def _next_number(self) -> int:
-        self._last_number += 1
-        return self._last_number
-
     def _answer(self, number: int, answer: object) -> None:
         self._finish(self._queries[number], CallEnding.ANSWERED, answer)
         self._forget_query(number)
 
     def _forget_query(self, number: int) -> None:
         del self._queries[number]
+        self._tickets.cancel(number)
         for stage in (self._behind_commands, self._before_no_command, self._confirmed):
             stage.pop(number, None)
 

@@ -16,13 +16,13 @@ from collections.abc import Iterator
 
 from quorate.codec.batch import BatchOperation
 from quorate.node.calls.requests import Write
+from quorate.node.calls.results import NOT_EXECUTED
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.local.call import LocalCall
 from quorate.node.requests.own_session import OwnSession, SessionUse
 from quorate.node.requests.records import PendingWrite, SubmittedWrites
-from quorate.node.requests.results import NOT_EXECUTED
-from quorate.replica.outcomes import Completed, NotProposed, Outcome
+from quorate.replica.outcomes import Completed, Report
 from quorate.replica.session import Session
 from quorate.wire.resp_reply import RespVersion
 
@@ -129,16 +129,12 @@ class LocalCommands:
         """Returns the call of a submitted write; None if it has an outcome."""
         return self._in_session.get(write.slot)
 
-    def take_outcome(self, outcome: Outcome, now: int) -> list[tuple[LocalCall, bytes]]:
+    def take_outcome(self, outcome: Report, now: int) -> list[tuple[LocalCall, bytes]]:
         """Handles the outcome of a submission; returns the calls that it answers, with replies."""
         session_id = self.session.session
         if isinstance(outcome, Completed):
             self._answered_at = now
-            self.session.completed(outcome, now)
-        elif isinstance(outcome, NotProposed):
-            self.session.not_proposed(outcome.ticket, now)
-        else:
-            self.session.interrupted(outcome.ticket, now)
+        self.session.take_report(outcome, now)
         answered: list[tuple[LocalCall, bytes]] = []
         for call, write in self._take_settled():
             reply = write.slot.reply

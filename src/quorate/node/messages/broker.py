@@ -1,4 +1,4 @@
-"""The subscribers of one node, as commands, the gateway and the state machine's events see them.
+"""The subscribers of one node, from their commands to the end of their connections.
 
 Its one promise: between its confirmation and its end, a subscription gets every message, in the
 order of the log. Wherever the node cannot keep that, it closes the connection, so that the client
@@ -9,14 +9,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events.records import MessagesDropped, Published, SubscribersCounted
-from quorate.kv.reads import Query
+from quorate.kv.data.events.records import Event, MessagesDropped, Published, SubscribersCounted
 from quorate.node.auth.known_users import KnownUsers
+from quorate.node.calls.results import READ_UNAVAILABLE
+from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.pushes import Pushes
 from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.connections.wait_list import WaitList
-from quorate.node.limits import NodeLimits
 from quorate.node.messages.absent_nodes import AbsentNodes
 from quorate.node.messages.delivery import MessageDelivery
 from quorate.node.messages.master_switch import SWITCH_TOPIC, master_switch
@@ -30,11 +28,9 @@ from quorate.node.messages.subscriber_counts import CountWriter
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
-from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.requests.results import READ_UNAVAILABLE
-from quorate.protocol.replies import Reply
-from quorate.replica.replica import Replica
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.levels import Since
 from quorate.wire.resp_reply import encode_error
 
 MAX_UNCONFIRMED: Final = 1_000
@@ -52,58 +48,37 @@ TABLE_FULL: Final = encode_error(
 )
 
 
-class Broker:
-    """Publish and subscribe on one node.
+class Broker(NodePart):
+    """Publish and subscribe on one node. It sleeps until the cluster has a first subscriber."""
 
-    Args:
-        process: tells this process from all others of the node.
-        pending: makes the reads of `PING`, and the writes of the counts.
-
-    Attributes:
-        is_used: whether `advance` may have work. It never becomes false again; read-only.
-        barriers: the subscribers that have sent `PING`, with their replies, by the ticket of the
-            read; read-only.
-    """
-
-    def __init__(
-        self,
-        replica: Replica[Query, Reply],
-        overview: Overview,
-        meter: Meter,
-        users: KnownUsers,
-        limits: NodeLimits,
-        *,
-        process: bytes,
-        pending: PendingRequests,
-        waits: WaitList,
-        pushes: Pushes,
-    ) -> None:
-        self.is_used = False
-        self.barriers: dict[int, tuple[Subscriber, bytes]] = {}
-        self._audit: list[str] = []
-        self._replica = replica
-        self._overview = overview
-        self._meter = meter
-        self._users = users
-        self._limits = limits
-        self._pending = pending
-        self._waits = waits
-        self._pushes = pushes
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        raft = parts.replica.raft
+        self._replica = parts.replica
+        self._overview = parts.get(Overview)
+        self._meter = parts.get(Meter)
+        self._users = parts.get(KnownUsers)
+        self._limits = parts.limits.at_level(Since.MESSAGES)  # earlier levels have no subscribers
+        self._pending = parts.get(PendingRequests)
+        self._waits = parts.get(WaitList)
+        self._pushes = parts.get(ConnectionTable).memory.pushes
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
-        self._delivery = MessageDelivery(meter.subscriptions)
-        self._absent = AbsentNodes(replica.raft, pending.node_writes, overview.election_timeout_us)
+        self._delivery = MessageDelivery(self._meter.subscriptions)
+        election_timeout_us = parts.settings.raft.election_timeout_us
+        self._absent = AbsentNodes(raft, self._pending.node_writes, election_timeout_us)
         self._counts = CountWriter(
-            replica.raft.me,
-            process,
-            pending,
+            raft.me,
+            self._pending,
             self._delivery,
             on_change=self._changed,
             on_loss=partial(self._close_all, "the cluster may no longer count them"),
         )
-        self._reviewed_users = users.users
+        self._reviewed_users = self._users.users
         self._evicted: Subscriber | None = None  # the largest whose rows may be leaving
         self._cannot_serve = False
-        self._progress_at = -limits.command_timeout_us
+        self._progress_at = -self._limits.command_timeout_us
+        parts.listen(self, Published, SubscribersCounted, MessagesDropped)
+        self.sleep()
 
     # ------------------------------------------------------------------ commands
 
@@ -114,7 +89,7 @@ class Broker:
         subscriber = self._subscribers.get(connection.id)
         if subscriber is None:
             subscriber = self._subscribers[connection.id] = Subscriber(connection)
-        self.is_used = True
+        self.wake()
         confirmed: Sequence[bytes | None] = names or subscriber.names(kind) or [None]
         subscriber.unconfirmed += len(confirmed)
         self._counts.add(requested_changes(subscriber, kind, confirmed, joins=joins))
@@ -136,14 +111,14 @@ class Broker:
         """Answers the `PING` of a subscriber behind all messages that were published before it."""
         subscriber = self._subscribers[connection.id]
         subscriber.unconfirmed += 1
-        self.barriers[self._pending.request_read_index()] = subscriber, reply
+        self._pending.reads.request_index(partial(self._queue_pong, subscriber, reply))
         self._begin_wait(subscriber, READ_UNAVAILABLE, now)
 
-    def barrier_reached(self, ticket: int) -> None:
+    def _queue_pong(self, subscriber: Subscriber, reply: bytes, _ticket: int) -> None:
         """Handles the read of a `PING`. The events of the entries before it have arrived."""
-        self._delivery.add_action(partial(self._pong, *self.barriers.pop(ticket)))
+        self._delivery.add_action(partial(self._pong, subscriber, reply))
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Ends the subscriptions of a connection at once. The counts follow."""
         subscriber = self._subscribers.pop(connection.id, None)
         if subscriber is not None:
@@ -215,7 +190,7 @@ class Broker:
     def _close(self, subscriber: Subscriber, now: int, error: bytes = b"") -> None:
         """Ends a connection behind its pushes. A client may ignore an error, but not that."""
         connection = subscriber.connection
-        self.forget(connection)
+        self.forget(connection, now)
         self._end_own_wait(connection, now)
         connection.unread.clear()
         connection.finish(error)
@@ -223,7 +198,7 @@ class Broker:
 
     # ------------------------------------------------------------------ events
 
-    def take_event(self, event: Published | SubscribersCounted | MessagesDropped, now: int) -> None:
+    def take_event(self, event: Event, now: int) -> None:
         if isinstance(event, Published):
             self._delivery.add_message(event)
         elif isinstance(event, SubscribersCounted):
@@ -232,7 +207,7 @@ class Broker:
             self._close_all("key-space events took too much work", now)
 
     def _counted(self, event: SubscribersCounted, now: int) -> None:
-        self.is_used = True
+        self.wake()
         if event.node == self._replica.raft.me:
             self._counts.counted(event, now)
         else:
@@ -257,32 +232,31 @@ class Broker:
             for subscriber in closed:
                 self._close(subscriber, now)
             if closed:
-                self._audit.append(f"closed the connections of {len(closed)} subscribers: {reason}")
+                self.parts.turn.ready.log(
+                    f"closed the connections of {len(closed)} subscribers: {reason}"
+                )
                 self._meter.subscriptions.closed += len(closed)
             self._counts.are_stale = True
         self._evicted = None
         self._counts.reset()
 
-    # ------------------------------------------------------------------ the gateway's turn
+    # ------------------------------------------------------------------ the node's turn
 
-    @property
-    def has_work(self) -> bool:
-        """Whether `advance` has to be called again at once."""
-        return self._delivery.has_work or self._counts.has_work or bool(self._audit)
+    def deadline(self, now: int) -> int | None:
+        return now if self._delivery.has_work or self._counts.has_work else None
 
-    @property
-    def has_changes(self) -> bool:
-        """Whether `write_counts` has something to write, once there is a leader."""
-        return self.is_used and self._counts.has_changes
+    def has_work(self, _turn: Turn) -> bool:
+        return self._counts.has_changes
 
     @property
     def is_listening(self) -> bool:
         """Whether messages or confirmations depend on how soon this node applies entries."""
         return bool(self._delivery.subscribers) or self._counts.has_batch
 
-    def advance(self, ready: GatewayReady, now: int, *, is_refusing: bool) -> None:
+    def advance(self, turn: Turn) -> None:
         """Delivers some messages, and closes the subscribers that cannot stay."""
-        reason = self._reason_not_to_serve(is_refusing=is_refusing)
+        now = turn.now
+        reason = self._reason_not_to_serve(is_refusing=turn.refusal is not None)
         if reason and not self._cannot_serve:
             self._stop_serving(reason, now)
         self._cannot_serve = bool(reason)
@@ -294,13 +268,15 @@ class Broker:
             self._close_all("messages arrive faster than this node can distribute them", now)
         if self._absent.since and not reason:
             self._absent.advance(now)
-        if self._audit:
-            ready.audit = (*ready.audit, *self._audit)
-            self._audit.clear()
 
-    def write_counts(self, now: int, *, can_submit: bool) -> None:
+    def submit(self, turn: Turn) -> None:
         """Puts the changes of this turn ahead of the clients' writes, which are submitted next."""
-        self._counts.advance(now, can_submit=can_submit)
+        if not self.parts.tickets.is_paused:
+            self._counts.advance(turn.now, can_submit=turn.can_submit)
+
+    def end_turn(self, turn: Turn) -> None:
+        if self.is_listening:
+            turn.note_listener()
 
     def _reason_not_to_serve(self, *, is_refusing: bool) -> str:
         """Returns why the node cannot keep subscribers; empty if it can."""

@@ -60,7 +60,6 @@ class CountWriter:
 
     Args:
         node: the id of this node.
-        process: tells this process from all others of the node.
         pending: takes the writes.
         delivery: has the subscribers, and orders the changes among the messages.
         on_change: called for each change, in order.
@@ -74,7 +73,6 @@ class CountWriter:
     def __init__(
         self,
         node: int,
-        process: bytes,
         pending: PendingRequests,
         delivery: MessageDelivery,
         *,
@@ -83,7 +81,7 @@ class CountWriter:
     ) -> None:
         self.are_stale = False
         self._node = node
-        self._process = process
+        self._process = pending.own_session.process
         self._pending = pending
         self._delivery = delivery
         self._on_change = on_change

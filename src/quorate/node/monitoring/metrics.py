@@ -122,30 +122,30 @@ METRICS = (
     Metric(
         "quorate_tracking_clients",
         "Connections with CLIENT TRACKING.",
-        lambda node: len(node.trackers),
+        lambda node: node.tracking.clients,
         info="clients.tracking_clients",
     ),
     Metric(
         "quorate_tracking_keys",
         "Keys that clients may have cached.",
-        lambda node: len(node.trackers.keys),
+        lambda node: node.tracking.keys,
         info="stats.tracking_total_keys",
     ),
     Metric(
         "quorate_tracking_items",
         "Pairs of such a key and a client.",
-        lambda node: node.trackers.keys.items,
+        lambda node: node.tracking.items,
         info="stats.tracking_total_items",
     ),
     Metric(
         "quorate_tracking_bytes",
         "Memory of the table of tracked keys.",
-        lambda node: node.trackers.keys.size,
+        lambda node: node.tracking.table_bytes,
     ),
     Metric(
         "quorate_tracking_prefixes",
         "Prefixes that clients track in broadcast mode.",
-        lambda node: len(node.trackers.prefixes),
+        lambda node: node.tracking.prefixes,
         info="stats.tracking_total_prefixes",
     ),
     Metric(

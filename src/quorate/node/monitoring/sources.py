@@ -7,7 +7,6 @@ from quorate.node.connections.memory import ClientMemory
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import NodeView
-from quorate.node.tracking.trackers import Trackers
 from quorate.protocol.status import NodeInfo, NodeStatus, Statistics
 from quorate.replica.snapshot_taker import SnapshotTaker
 
@@ -23,6 +22,17 @@ class BlockedCounts(NamedTuple):
     """The keys whose removal ends a wait."""
 
 
+class TrackingCounts(NamedTuple):
+    """The clients of a node with `CLIENT TRACKING`."""
+
+    clients: int
+    keys: int
+    items: int
+    """Pairs of a key and a client."""
+    table_bytes: int
+    prefixes: int
+
+
 class Sources(NamedTuple):
     """The parts of a node that have something to report; all are read-only."""
 
@@ -33,7 +43,7 @@ class Sources(NamedTuple):
     statistics: Statistics
     meter: Meter
     client_memory: ClientMemory
-    trackers: Trackers
+    tracking: TrackingCounts
     blocked: BlockedCounts
     taker: SnapshotTaker
     sessions: int

@@ -17,7 +17,9 @@ from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.requests.own_session import OwnSession, SessionUse
 from quorate.node.requests.records import PendingWrite
+from quorate.node.turn import TicketHolder
 from quorate.protocol.replies import ErrorReply, Reply
+from quorate.replica.outcomes import Report
 from quorate.wire.resp_reply import RespVersion
 
 OUTCOME_UNKNOWN: Final = ErrorReply(
@@ -37,7 +39,7 @@ def _unchanged(reply: bytes, _protocol: RespVersion) -> bytes:
     return reply
 
 
-class NodeWrites:
+class NodeWrites(TicketHolder):
     """Executes each write once, in the order of `add`. Each caller bounds the writes that it adds.
 
     Args:
@@ -62,7 +64,11 @@ class NodeWrites:
         self.unanswered[slot] = on_reply
         self.session.add(PendingWrite(slot, [command]))
 
-    def report_outcomes(self, now: int) -> None:
+    def take_report(self, report: Report, now: int) -> None:
+        self.session.take_report(report, now)
+        self._report_outcomes(now)
+
+    def _report_outcomes(self, now: int) -> None:
         """Passes on the replies that the session has received."""
         for slot in self.session.take_settled():
             reply = _decoded(slot)
@@ -72,7 +78,7 @@ class NodeWrites:
     def abandon_all(self, now: int) -> None:
         """Reports `OUTCOME_UNKNOWN` for every write, because the node stops and has no leader."""
         self.session.abandon_all()
-        self.report_outcomes(now)
+        self._report_outcomes(now)
 
 
 def _decoded(slot: ReplySlot) -> Reply:

@@ -13,7 +13,7 @@ more. Before that, repeating earlier writes may still execute it, in its place.
 
 import enum
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from quorate.codec.batch import (
@@ -25,13 +25,13 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.codec.crc32c import value as crc32c
+from quorate.node.calls.results import UNKNOWN, EncodeReply, encode_write_reply
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.records import PendingWrite, SubmittedWrites
-from quorate.node.requests.results import UNKNOWN, encode_write_reply
+from quorate.node.turn import TicketHolder
 from quorate.raft.configuration import NodeId
-from quorate.replica.outcomes import Completed
-from quorate.wire.resp_reply import RespVersion
+from quorate.replica.outcomes import Completed, NotProposed, Report
 
 _MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
@@ -45,11 +45,7 @@ class SessionUse(enum.Enum):
     PROGRAM = 1 << 61
 
 
-EncodeReply = Callable[[bytes, RespVersion], bytes]
-"""Turns a reply of the state machine into one for the client."""
-
-
-class OwnSession:
+class OwnSession(TicketHolder):
     """Numbers, submits and repeats the writes of plain connections.
 
     Args:
@@ -156,10 +152,6 @@ class OwnSession:
         for write in attempt.writes:
             write.submissions += 1
 
-    def has_submitted(self, ticket: int) -> bool:
-        """Whether this ticket belongs to a submission of this session."""
-        return ticket in self._attempts
-
     def deadline(self) -> int | None:
         """Returns when `take_submissions` has something, if there is a leader then."""
         if self._session is None:
@@ -199,6 +191,14 @@ class OwnSession:
         return first + self._limits.own_window
 
     # ------------------------------------------------------------------ outcomes
+
+    def take_report(self, report: Report, now: int) -> None:
+        if isinstance(report, Completed):
+            self.completed(report, now)
+        elif isinstance(report, NotProposed):
+            self.not_proposed(report.ticket, now)
+        else:
+            self.interrupted(report.ticket, now)
 
     def completed(self, outcome: Completed, now: int) -> None:
         """Handles the result of a submission."""

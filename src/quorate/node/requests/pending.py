@@ -6,44 +6,32 @@ in its connection's backlog. It ends with the outcome that the replica reports, 
 """
 
 from collections import OrderedDict
-from typing import Any, Final
+from typing import Final
 
+from quorate.kv.data.events.records import Event, WorkMeasured
 from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.node.calls.requests import (
     Read,
     ReadBeforeWrite,
-    RelayedCommand,
     Request,
     SessionOperation,
     Write,
 )
+from quorate.node.calls.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Answers, Connection, ReplySlot
-from quorate.node.connections.memory import ClientMemory
-from quorate.node.limits import NodeLimits
 from quorate.node.requests.held_writes import HeldWrites
 from quorate.node.requests.node_writes import NodeWrites
 from quorate.node.requests.own_session import OwnSession
-from quorate.node.requests.reads_with_writes import ReadsWithWrites
-from quorate.node.requests.records import PendingRead, PendingRelay, PendingWrite
+from quorate.node.requests.reads_with_writes import PendingRead, PendingReads
+from quorate.node.requests.records import PendingRelay, PendingWrite
 from quorate.node.requests.relayed import Relays
-from quorate.node.requests.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.requests.session_requests import PendingOperation, SessionOperations
 from quorate.node.requests.slow_writes import SlowWrites
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
-from quorate.protocol.replies import Reply
 from quorate.raft.deadlines import earliest
-from quorate.replica.outcomes import (
-    Completed,
-    Interrupted,
-    NotProposed,
-    Outcome,
-    ReadAnswered,
-    ReadReady,
-    Report,
-)
-from quorate.replica.replica import Replica
-from quorate.wire.resp_reply import encode_reply
 
 MAX_JOINED_BYTES: Final = 64 * 1024
 """Writes of a connection that arrive together are submitted as one up to this size."""
@@ -55,82 +43,67 @@ _TOO_MUCH_WORK: Final = TOO_MUCH_WORK.encode()
 PendingRequest = PendingWrite | PendingOperation | PendingRead | PendingRelay
 
 
-class PendingRequests:
-    """All unanswered requests of a node. The attributes are read-only.
+class PendingRequests(NodePart):
+    """All unanswered requests of a node. The attributes are read-only."""
 
-    Args:
-        replica: executes them.
-        own_session: carries the writes of plain connections.
-        memory: counts the requests.
-
-    Attributes:
-        unanswered: the requests by slot, in the order of their deadlines. The value is None while
-            a request is in its backlog.
-        node_writes: the writes of the node that are never abandoned.
-        slow_writes: bounds the requests that may take long.
-        held_writes: keeps plain writes out of the log during a long command.
-        refusal: the answer to all requests while this node cannot serve.
-        is_busy: whether long commands keep the node busy.
-        busy_at: when `is_busy` was last true.
-        is_leaving: whether the node is shutting down.
-    """
-
-    def __init__(
-        self,
-        replica: Replica[Query, Reply],
-        own_session: OwnSession,
-        limits: NodeLimits,
-        memory: ClientMemory,
-    ) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
         self.unanswered: OrderedDict[ReplySlot, PendingRequest | None] = OrderedDict()
+        """In the order of their deadlines. The value is None while a request is in its backlog."""
+        self.reads = PendingReads(parts, self.unanswered)
         self.slow_writes = SlowWrites()
-        self.held_writes = HeldWrites(replica.pace)
+        self.held_writes = HeldWrites(parts.replica.pace)
         self.refusal: bytes | None = None
         self.is_busy = False
+        """Whether long commands keep the node busy."""
         self.busy_at = -1
+        """When `is_busy` was last true."""
         self.is_leaving = False
-        self._replica = replica
-        self._own_session = own_session
-        self._limits = limits
-        self._memory = memory
-        self.node_writes = NodeWrites(own_session, self.no_client())
-        self._operations = SessionOperations(limits)
-        self._relays = Relays()
-        self._reads_with_writes = ReadsWithWrites(limits, replica)
-        self._reads: dict[int, PendingRead] = {}
-        self._new_reads: dict[int, Any] = {}  # each `Read.query`, or None
-        self._parked_reads: list[int] = []  # confirmed, but they keep their timeouts
-        self._last_ticket = 0
+        self.own_session = OwnSession(
+            parts.identity.node,
+            parts.identity.boot,
+            parts.limits,
+            parts.info.data_id,
+            encode_reply=parts.service.encode_reply,
+            started_s=parts.info.started_ms // 1000,
+        )
+        self._replica = parts.replica
+        self._tickets = parts.tickets
+        self._limits = parts.limits
+        self._memory = parts.get(ConnectionTable).memory
+        self.node_writes = NodeWrites(self.own_session, self.no_client())
+        self._operations = SessionOperations(parts.limits)
+        self._relays = parts.get(Relays)
         self._refused_reads: list[ReplySlot] = []
         self._joinable: PendingWrite | None = None
         self._needs_commit_index = False
         self._can_submit = False
         self._has_leader = False
+        parts.listen(self, WorkMeasured)
 
-    def is_quiet(self, now: int, *, can_submit: bool) -> bool:
-        """Whether everything is answered, and this node's own session needs nothing either.
+    def has_work(self, turn: Turn) -> bool:
+        if self.unanswered or self.reads.new or self.node_writes.unanswered:
+            return True
+        if turn.can_submit != self._can_submit:  # `deadline` depends on it
+            return True
+        due = self.own_session.deadline()
+        return due is not None and turn.now >= due
 
-        Args:
-            now: the present time.
-            can_submit: whether there is a leader. `submit` has to run after each change.
-        """
-        if self.unanswered or self._new_reads or can_submit != self._can_submit:
-            return False
-        if self.node_writes.unanswered:
-            return False
-        due = self._own_session.deadline()
-        return due is None or now < due
+    def is_idle(self) -> bool:
+        return not self.unanswered and not self.node_writes.unanswered
+
+    def take_event(self, event: Event, _now: int) -> None:
+        assert isinstance(event, WorkMeasured)
+        self.slow_writes.add_run(event.cost_key, event.steps)
 
     def note_condition(self, now: int, refusal: bytes | None) -> None:
         """Notes for this turn whether the node can serve, and whether it is busy."""
-        self.refusal = refusal
+        self.refusal, self.reads.are_refused = refusal, refusal is not None
         self.is_busy = self._replica.is_working(now)
         if self.is_busy:
             self.busy_at = now
-        if self._parked_reads and not self._replica.jobs.is_busy:
-            parked, self._parked_reads = self._parked_reads, []
-            for ticket in parked:
-                self._read_ready(ticket)
+        if self.reads.parked and not self._replica.jobs.is_busy:
+            self.reads.confirm_parked()
 
     def is_stalled(self, now: int) -> bool:
         """Whether a request that arrives now may have to wait for a long command."""
@@ -176,10 +149,6 @@ class PendingRequests:
         """Begins a write of the node itself, as if from a client that has disconnected."""
         return self.add(self.no_client(), Write(command), size=0, now=now)
 
-    def _new_ticket(self) -> int:
-        self._last_ticket += 1
-        return self._last_ticket
-
     def no_client(self) -> Connection:
         """Returns a closed connection, for writes that come from no client."""
         connection = Connection(NO_CLIENT, self._limits, self._memory, Answers(), {})
@@ -189,24 +158,13 @@ class PendingRequests:
     def add_first(self, command: bytes, now: int) -> ReplySlot:
         """Begins a write of the node itself, ahead of the writes that wait to be submitted."""
         slot = self.add_own(command, now)
-        self._own_session.move_last_to_front()
+        self.own_session.move_last_to_front()
         return slot
 
     def is_queued(self, slot: ReplySlot) -> bool:
         """Whether a write has no number yet, so that `add_first` would overtake it."""
         write = self.unanswered.get(slot)
         return isinstance(write, PendingWrite) and write.seq == 0
-
-    def request_read_index(self) -> int:
-        """Begins a read that only brings the state up to date; returns its ticket."""
-        ticket = self._new_ticket()
-        self._new_reads[ticket] = None
-        return ticket
-
-    def cancel_read(self, ticket: int) -> None:
-        """Drops a read that needs no answer any more."""
-        if self._new_reads.pop(ticket, None) is None:
-            self._replica.cancel_read(ticket)
 
     @staticmethod
     def _join(before: PendingWrite, connection: Connection, request: Request, size: int) -> bool:
@@ -235,19 +193,19 @@ class PendingRequests:
             slot.connection.written_bytes += len(request.command)
             slot.connection.has_begun_write = True
             self.unanswered[slot] = write = PendingWrite(slot, [request.command])
-            self._own_session.add(write)
+            self.own_session.add(write)
             self._joinable = write
             if request.author is not None:
-                self._reads_with_writes.add_author(write, request.author)
+                self.reads.add_author(write, request.author)
         elif isinstance(request, Read):
-            ticket = self._new_ticket()
-            self.unanswered[slot] = self._reads[ticket] = PendingRead(ticket, slot, request)
-            self._new_reads[ticket] = request.query
+            self.unanswered[slot] = read = PendingRead(self.reads, slot, request, 0)
+            read.ticket = self._tickets.issue(read)
+            self.reads.new[read.ticket] = request.query
         elif isinstance(request, SessionOperation):
             self.unanswered[slot] = pending = PendingOperation(slot, request)
             self._operations.add(pending)
         else:
-            ticket = self._new_ticket()
+            ticket = self._tickets.issue()
             self.unanswered[slot] = PendingRelay(ticket)
             self._relays.add(ticket, request, slot)
 
@@ -269,7 +227,7 @@ class PendingRequests:
         while connection.backlog:
             reads, precede_write = connection.leading_reads()
             if reads_run_with_writes and reads and precede_write and not self.is_stalled(now):
-                sizes = self._reads_with_writes.reserve(connection, reads)
+                sizes = self.reads.reserve(connection, reads)
                 if sizes is not None:
                     self._begin_with_write(connection, sizes, now)
                     continue
@@ -349,27 +307,22 @@ class PendingRequests:
             assert isinstance(request, Read)
             slot.kind = ReadBeforeWrite
             connection.begin(slot)
-            pending = PendingRead(self._new_ticket(), slot, request, size)
-            self.unanswered[slot] = self._reads[pending.ticket] = pending
+            self.unanswered[slot] = pending = PendingRead(self.reads, slot, request, size)
+            pending.ticket = self._tickets.issue(pending)
             reads.append(pending)
         request, slot = self._take_from_backlog(connection, now)
         self._begin(request, slot)
         write = self.unanswered[slot]
         assert isinstance(write, PendingWrite)
-        self._reads_with_writes.add(write, reads)
+        self.reads.add_before(write, reads)
 
     # ------------------------------------------------------------------ to the replica
 
-    def submit(self, now: int, *, can_submit: bool) -> bool:
-        """Gives the replica what is new or has to be repeated.
-
-        Args:
-            now: the present time.
-            can_submit: whether there is a leader for operations. Reads are passed on anyway.
-
-        Returns:
-            Whether there were new reads.
-        """
+    def submit(self, turn: Turn) -> None:
+        """Gives the replica what is new or has to be repeated; reads even without a leader."""
+        if self._tickets.is_paused:
+            return
+        now, can_submit = turn.now, turn.can_submit
         if self.held_writes.slots:
             self._begin_released(now)
         if self.slow_writes.waiting:
@@ -378,28 +331,27 @@ class PendingRequests:
             # A write was answered by the leader, but this follower has not learnt yet that it is
             # committed, and cannot answer the reads before it. A read index reports it.
             self._needs_commit_index = False
-            self.request_read_index()
-        reads, self._new_reads = self._new_reads, {}
-        for ticket, query in reads.items():
-            self._replica.read(ticket, query)
+            self.reads.request_index()
+        if self.reads.new:
+            self.reads.submit_new()
+            turn.has_new_reads = True
         self._can_submit = can_submit and self.refusal is None
         if self._can_submit:
-            for attempt, operation in self._own_session.take_submissions(now):
-                ticket = self._new_ticket()
-                self._own_session.submitted(ticket, attempt)
-                self._reads_with_writes.submit(attempt.writes, attempt.session)
+            for attempt, operation in self.own_session.take_submissions(now):
+                ticket = self._tickets.issue(self.own_session)
+                self.own_session.submitted(ticket, attempt)
+                self.reads.submit_before(attempt.writes, attempt.session)
                 self._replica.submit(ticket, operation)
             for pending in self._operations.take_submissions(now):
-                ticket = self._new_ticket()
+                ticket = self._tickets.issue(self._operations)
                 self._operations.submitted(ticket, pending)
                 self._replica.submit(ticket, pending.operation)
         self._has_leader = can_submit
         if self._may_submit_node_writes:
             for attempt, operation in self.node_writes.session.take_submissions(now):
-                ticket = self._new_ticket()
+                ticket = self._tickets.issue(self.node_writes)
                 self.node_writes.session.submitted(ticket, attempt)
                 self._replica.submit(ticket, operation)
-        return bool(reads)
 
     @property
     def _may_submit_node_writes(self) -> bool:
@@ -410,87 +362,20 @@ class PendingRequests:
             and self._replica.state.level >= Since.NODE_WRITES
         )
 
-    def retry_deadline(self) -> int | None:
+    def deadline(self, _now: int) -> int | None:
         """Returns when `submit` has something to repeat."""
         due = self.node_writes.session.deadline() if self._may_submit_node_writes else None
         due = earliest(due, self.held_writes.deadline())
         if not self._can_submit:
             return due
-        return earliest(due, earliest(self._own_session.deadline(), self._operations.deadline()))
-
-    def take_relays(self) -> list[tuple[int, RelayedCommand]]:
-        """Returns the commands to pass on to other members, each with its ticket."""
-        return self._relays.take_new()
+        return earliest(due, earliest(self.own_session.deadline(), self._operations.deadline()))
 
     # ------------------------------------------------------------------ answers
-
-    def take_report(self, report: Report, now: int) -> None:
-        """Handles the outcome of an operation or a read."""
-        if isinstance(report, ReadReady):
-            self._read_ready(report.ticket)
-        elif isinstance(report, ReadAnswered):
-            self._read_answered(report)
-        else:
-            self._take_outcome(report, now)
-
-    def _take_outcome(self, outcome: Outcome, now: int) -> None:
-        sender: OwnSession | SessionOperations = self._operations
-        if self._own_session.has_submitted(outcome.ticket):
-            sender = self._own_session
-        elif self.node_writes.session.has_submitted(outcome.ticket):
-            sender = self.node_writes.session
-        match outcome:
-            case Completed():
-                sender.completed(outcome, now)
-            case NotProposed():
-                sender.not_proposed(outcome.ticket, now)
-            case Interrupted():
-                sender.interrupted(outcome.ticket, now)
-        if sender is self.node_writes.session:
-            self.node_writes.report_outcomes(now)
-
-    def _read_ready(self, ticket: int) -> None:
-        """Lets a read be answered as soon as its reply can be sent."""
-        # With a refusal it stays unanswered, and `Timeouts.expire` refuses it.
-        pending = self._reads.pop(ticket, None) if self.refusal is None else None
-        if pending is None:
-            return
-        slot = pending.slot
-        if slot.connection.has_begun_write and self._replica.jobs.is_busy:
-            self._reads[ticket] = pending  # after a long silence, its pipeline may be sent again
-            self._parked_reads.append(ticket)
-            return
-        del self.unanswered[slot]
-        if slot.connection.is_gone:
-            self._memory.pending_bytes -= slot.size
-        else:
-            slot.read = pending.read
-            slot.connection.activate()
-
-    def _read_answered(self, answer: ReadAnswered) -> None:
-        pending = self._reads.pop(answer.ticket, None)
-        if pending is None:
-            return
-        slot, connection = pending.slot, pending.slot.connection
-        del self.unanswered[slot]
-        self._reads_with_writes.settled(pending)
-        self._memory.pending_bytes -= slot.size
-        reply = encode_reply(pending.read.reply(answer.result), slot.protocol)
-        if not connection.is_gone:  # checked only now, since the encoding may pause
-            slot.reply = reply
-            connection.settle(slot)
-            connection.activate()
-
-    def relay_answered(self, ticket: int, reply: Reply) -> None:
-        """Handles another member's reply."""
-        slot = self._relays.answer(ticket, reply)
-        if slot is not None and not slot.connection.is_gone:
-            slot.connection.activate()
 
     def take_settled(self) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._refused_reads = self._refused_reads, []
-        settled += self._own_session.take_settled()
+        settled += self.own_session.take_settled()
         settled += self._operations.take_settled()
         settled += self._relays.take_settled()
         for slot in settled:
@@ -525,7 +410,7 @@ class PendingRequests:
         if connection.running.reads_before_writes and not connection.running.writes:
             self._needs_commit_index = True
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Forgets the requests of a client that has disconnected, unless they are under way."""
         for slot in connection.slots_not_running():
             self.held_writes.slots.pop(slot, None)
@@ -544,16 +429,15 @@ class PendingRequests:
         pending = self.unanswered.pop(slot)
         match pending:
             case PendingWrite():
-                self._reads_with_writes.write_abandoned(pending)
-                self._own_session.abandon(pending, refusal or NOT_EXECUTED)
+                self.reads.write_abandoned(pending)
+                self.own_session.abandon(pending, refusal or NOT_EXECUTED)
             case PendingOperation():
                 self._operations.abandon(pending, refusal or NOT_EXECUTED)
             case PendingRelay(ticket=ticket):
                 self._relays.answer(ticket)
             case PendingRead(ticket=ticket):
-                del self._reads[ticket]
-                self._reads_with_writes.settled(pending)
-                self.cancel_read(ticket)
+                self.reads.settled(pending)
+                self.reads.cancel(ticket)
                 slot.reply = refusal or READ_UNAVAILABLE
                 self._refused_reads.append(slot)
             case None:
@@ -569,11 +453,11 @@ class PendingRequests:
         slot = self.no_client().new_slot(Write(b""), size=write.slot.size, now=now)
         del self.unanswered[write.slot]
         self.unanswered[slot] = write
-        self._own_session.detach(write, slot)
+        self.own_session.detach(write, slot)
 
     def abandon_lost_reads(self) -> None:
         """Answers the reads that ran with writes of a session that has ended."""
-        for lost in self._reads_with_writes.take_lost(self._own_session.session):
+        for lost in self.reads.take_lost(self.own_session.session):
             self.abandon(lost.slot)
 
     def refuse_backlog(self, connection: Connection, *, arrived_by: int) -> None:

@@ -10,43 +10,28 @@ from typing import Final
 
 from quorate.kv.reads import Query, is_too_long
 from quorate.node.calls.requests import Read
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.memory import ClientMemory
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import Reply
-from quorate.replica.replica import Replica
 from quorate.wire.resp_reply import encode_reply
 
 QUICK_REPLY_BYTES: Final = 4 * 1024 * 1024
 """A read with a larger reply runs in slices, whatever its command."""
 
 
-class ReadQueue:
-    """The confirmed reads of one node.
+class ReadQueue(NodePart):
+    """The confirmed reads of one node."""
 
-    Args:
-        replica: has the state.
-        memory: counts the requests, and has the room for replies.
-        active: the connections that can make progress now, by id. `begin_turn` reorders them.
-        has_keys: whether the state is the key/value table. No query reaches another machine.
-
-    Attributes:
-        wanting_room: the connections with a read that waits for room, by id; read-only.
-    """
-
-    def __init__(
-        self,
-        replica: Replica[Query, Reply],
-        memory: ClientMemory,
-        active: dict[int, Connection],
-        *,
-        has_keys: bool = True,
-    ) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
         self.wanting_room: OrderedDict[int, Connection] = OrderedDict()
-        self._replica = replica
-        self._jobs = replica.jobs
-        self._memory = memory
-        self._active = active
-        self._has_keys = has_keys
+        """The connections with a read that waits for room, by id."""
+        self._replica = parts.replica
+        self._jobs = parts.replica.jobs
+        self._memory = parts.get(ConnectionTable).memory
+        self._active = parts.get(ConnectionTable).active
+        self._has_keys = parts.service.has_keys  # no query reaches another machine
         self._quick: dict[int, Connection] = {}
         self._long: dict[int, Connection] = {}
         self._running: ReplySlot | None = None
@@ -54,7 +39,7 @@ class ReadQueue:
         self._last_served = 0  # the connection of the last long read
 
     @property
-    def needs_state(self) -> bool:
+    def _needs_state(self) -> bool:
         """Whether a read runs, or waits for the state."""
         return bool(self._quick or self._long) or self._running is not None
 
@@ -94,9 +79,9 @@ class ReadQueue:
                 return
             yield self.wanting_room.popitem(last=False)[1]
 
-    def begin_turn(self) -> None:
+    def begin_turn(self, _turn: Turn) -> None:
         """Settles a long read that has ended, and activates the waiting connections."""
-        if self._jobs.is_busy or not self.needs_state:
+        if self._jobs.is_busy or not self._needs_state:
             return
         slot = self._running
         if slot is not None:
@@ -112,8 +97,18 @@ class ReadQueue:
         self._active.clear()
         self._active.update(ordered)
 
-    def forget(self, connection: Connection) -> None:
-        """Removes a client that has disconnected."""
+    def has_work(self, _turn: Turn) -> bool:
+        return bool(self.wanting_room)
+
+    def deadline(self, now: int) -> int | None:
+        if self._needs_state or (self.wanting_room and self._memory.has_room_next_turn):
+            return now
+        return None
+
+    def is_idle(self) -> bool:
+        return not self._needs_state and not self.wanting_room
+
+    def forget(self, connection: Connection, _now: int) -> None:
         self._quick.pop(connection.id, None)
         self._long.pop(connection.id, None)
         self.wanting_room.pop(connection.id, None)

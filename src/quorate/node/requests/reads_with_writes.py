@@ -6,36 +6,130 @@ large value a thousand times. So memory is reserved first. If there is none, the
 all earlier writes are answered.
 """
 
+from collections import OrderedDict
+from collections.abc import Callable
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from quorate.kv.reads import Query, TransactionQuery, read
 from quorate.kv.table.definition import Returns
 from quorate.node.calls.requests import Read
-from quorate.node.connections.connection import Connection
-from quorate.node.limits import NodeLimits
-from quorate.node.requests.records import PendingRead, PendingWrite
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.requests.records import PendingWrite
+from quorate.node.turn import NodeParts, TicketHolder
 from quorate.protocol.replies import Reply
-from quorate.replica.replica import Replica
+from quorate.replica.outcomes import ReadAnswered, Report
+from quorate.wire.resp_reply import encode_reply
 
 _NO_TICKET: Final = -1
 
 
-class ReadsWithWrites:
-    """The reads of one node that run with writes.
+class PendingRead(TicketHolder):
+    """A client's read that is not confirmed yet."""
+
+    __slots__ = ("_reads", "read", "reserved_bytes", "slot", "ticket")
+
+    def __init__(
+        self, reads: "PendingReads", slot: ReplySlot, read: Read, reserved_bytes: int
+    ) -> None:
+        self._reads = reads
+        self.ticket = 0
+        self.slot = slot
+        self.read = read
+        self.reserved_bytes = reserved_bytes
+        """The memory reserved for the reply, if the read runs with a write."""
+
+    def take_report(self, report: Report, _now: int) -> None:
+        if type(report) is ReadAnswered:
+            self._reads.answer(self, report.result)
+        else:
+            self._reads.confirm(self)
+
+
+class _AwaitedIndex(TicketHolder):
+    def __init__(self, action: Callable[[int], None]) -> None:
+        self._action = action
+
+    def take_report(self, report: Report, _now: int) -> None:
+        self._action(report.ticket)
+
+
+class PendingReads:
+    """The reads of one node that are not confirmed yet.
 
     Args:
-        limits: `connection_output_bytes` and `node_output_bytes` bound the reserved memory too.
-        replica: answers the reads.
+        unanswered: that of `PendingRequests`. A read leaves it when it is confirmed.
     """
 
-    def __init__(self, limits: NodeLimits, replica: Replica[Query, Reply]) -> None:
-        self._limits = limits
-        self._replica = replica
+    def __init__(self, parts: NodeParts, unanswered: OrderedDict[ReplySlot, Any]) -> None:
+        self.new: dict[int, Any] = {}
+        """Each `Read.query` or None that the replica has yet to get, by ticket."""
+        self.parked: list[PendingRead] = []
+        """Confirmed while the state was busy. They keep their timeouts."""
+        self.are_refused = False
+        self._limits = parts.limits
+        self._replica = parts.replica
+        self._tickets = parts.tickets
+        self._memory = parts.get(ConnectionTable).memory
+        self._unanswered = unanswered
         self._reserved_bytes = 0
         self._unsubmitted: dict[PendingWrite, list[PendingRead]] = {}
         self._session: int | None = None
-        self._submitted: dict[int, PendingRead] = {}  # by ticket
+        self._submitted: dict[int, PendingRead] = {}  # with writes, by ticket
+
+    def request_index(self, action: Callable[[int], None] | None = None) -> int:
+        """Begins a read that only brings the state up to date; returns its ticket.
+
+        The action gets that ticket once the state has passed the read index. There is no timeout.
+        """
+        ticket = self._tickets.issue(None if action is None else _AwaitedIndex(action))
+        self.new[ticket] = None
+        return ticket
+
+    def cancel(self, ticket: int) -> None:
+        """Drops a read that needs no answer any more, unless it has had its report."""
+        if self._tickets.cancel(ticket) and self.new.pop(ticket, None) is None:
+            self._replica.cancel_read(ticket)
+
+    def submit_new(self) -> None:
+        new, self.new = self.new, {}
+        for ticket, query in new.items():
+            self._replica.read(ticket, query)
+
+    def confirm(self, pending: PendingRead) -> None:
+        """Lets a read be answered as soon as its reply can be sent."""
+        if self.are_refused:
+            return  # it stays unanswered, and `Timeouts` refuses it
+        slot = pending.slot
+        if slot.connection.has_begun_write and self._replica.jobs.is_busy:
+            self.parked.append(pending)  # after a long silence, its pipeline may be sent again
+            return
+        del self._unanswered[slot]
+        if slot.connection.is_gone:
+            self._memory.pending_bytes -= slot.size
+        else:
+            slot.read = pending.read
+            slot.connection.activate()
+
+    def confirm_parked(self) -> None:
+        parked, self.parked = self.parked, []
+        for pending in parked:
+            if pending.slot in self._unanswered:
+                self.confirm(pending)
+
+    # ------------------------------------------------------------------ reads with writes
+
+    def answer(self, pending: PendingRead, result: Reply) -> None:
+        slot, connection = pending.slot, pending.slot.connection
+        del self._unanswered[slot]
+        self.settled(pending)
+        self._memory.pending_bytes -= slot.size
+        reply = encode_reply(pending.read.reply(result), slot.protocol)
+        if not connection.is_gone:  # checked only now, since the encoding may pause
+            slot.reply = reply
+            connection.settle(slot)
+            connection.activate()
 
     def reserve(self, connection: Connection, count: int) -> list[int] | None:
         """Reserves memory for the replies to the first reads of a connection's backlog.
@@ -61,7 +155,7 @@ class ReadsWithWrites:
         self._reserved_bytes += size
         return sizes
 
-    def add(self, write: PendingWrite, reads: list[PendingRead]) -> None:
+    def add_before(self, write: PendingWrite, reads: list[PendingRead]) -> None:
         """Adds the reads before a write that was not submitted yet."""
         self._unsubmitted[write] = reads
 
@@ -70,7 +164,7 @@ class ReadsWithWrites:
         write.author = author
         self._unsubmitted[write] = []
 
-    def submit(self, writes: tuple[PendingWrite, ...], session: int) -> None:
+    def submit_before(self, writes: tuple[PendingWrite, ...], session: int) -> None:
         """Requests the reads before these writes, which are submitted next."""
         if not self._unsubmitted:
             return

@@ -1,7 +1,6 @@
 """What a node keeps about requests under way: records without logic."""
 
 from quorate.kv.reads import Query
-from quorate.node.calls.requests import Read
 from quorate.node.connections.connection import ReplySlot
 
 
@@ -49,25 +48,6 @@ class SubmittedWrites:
         self.epoch = epoch
         self.first_seq = first_seq
         self.writes = writes
-
-
-class PendingRead:
-    """A read that is not confirmed yet.
-
-    Attributes:
-        ticket: identifies it at the replica.
-        slot: gets the reply.
-        read: the request.
-        reserved_bytes: the memory reserved for the reply, if the read runs with a write.
-    """
-
-    __slots__ = ("read", "reserved_bytes", "slot", "ticket")
-
-    def __init__(self, ticket: int, slot: ReplySlot, read: Read, reserved_bytes: int = 0) -> None:
-        self.ticket = ticket
-        self.slot = slot
-        self.read = read
-        self.reserved_bytes = reserved_bytes
 
 
 class PendingRelay:

@@ -6,6 +6,8 @@ status of the others, and send commands to the leader.
 
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.monitoring.overview import Overview
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.wire.resp_reply import encode_reply
 
@@ -18,13 +20,15 @@ _TOO_MANY = ErrorReply(
 _NO_ANSWER = ErrorReply("TRYAGAIN", "the other member has not answered in time")
 
 
-class Relays:
-    """The commands that other members have not answered yet."""
+class Relays(NodePart):
+    """The commands that other members have not answered yet. It is awake while some are new."""
 
-    def __init__(self) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
         self._unanswered: dict[int, ReplySlot] = {}
         self._new: list[tuple[int, RelayedCommand]] = []
         self._settled: list[ReplySlot] = []
+        self.sleep()
 
     def add(self, ticket: int, relayed: RelayedCommand, slot: ReplySlot) -> None:
         """Adds a command; its reply goes to this slot."""
@@ -33,11 +37,23 @@ class Relays:
             self.answer(ticket, _TOO_MANY)
         else:
             self._new.append((ticket, relayed))
+            self.wake()
 
-    def take_new(self) -> list[tuple[int, RelayedCommand]]:
-        """Returns the commands to pass on now, with their tickets."""
-        new, self._new = self._new, []
-        return new
+    def submit(self, turn: Turn) -> None:
+        for ticket, relayed in self._new:
+            address = self.parts.get(Overview).client_address(relayed.member)
+            if address is None:
+                self.take_reply(ticket, ErrorReply("ERR", f"there is no member {relayed.member}"))
+            else:
+                turn.ready.relays.append((ticket, address, relayed))
+        self._new.clear()
+        self.sleep()
+
+    def take_reply(self, ticket: int, reply: Reply) -> None:
+        """Handles another member's reply."""
+        slot = self.answer(ticket, reply)
+        if slot is not None and not slot.connection.is_gone:
+            slot.connection.activate()
 
     def answer(self, ticket: int, reply: Reply = _NO_ANSWER) -> ReplySlot | None:
         """Answers a command; returns its slot, or None if it was answered before."""

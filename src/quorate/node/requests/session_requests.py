@@ -23,10 +23,11 @@ from quorate.codec.batch import (
 )
 from quorate.kv.writes import other_encoding
 from quorate.node.calls.requests import SessionOperation
+from quorate.node.calls.results import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.results import UNKNOWN, encode_batch_result, encode_operation_result
-from quorate.replica.outcomes import Completed
+from quorate.node.turn import TicketHolder
+from quorate.replica.outcomes import Completed, NotProposed, Report
 from quorate.wire.resp_reply import OK
 
 _MISMATCH = SubmissionOutcomes((Refusal.MISMATCH,))
@@ -56,7 +57,7 @@ class PendingOperation:
         self.ticket = 0
 
 
-class SessionOperations:
+class SessionOperations(TicketHolder):
     """Submits and repeats the operations of all connections of a node."""
 
     def __init__(self, limits: NodeLimits) -> None:
@@ -91,6 +92,14 @@ class SessionOperations:
         self._submitted[ticket] = pending
         pending.submissions += 1
         pending.ticket = ticket
+
+    def take_report(self, report: Report, now: int) -> None:
+        if isinstance(report, Completed):
+            self.completed(report, now)
+        elif isinstance(report, NotProposed):
+            self.not_proposed(report.ticket, now)
+        else:
+            self.interrupted(report.ticket, now)
 
     def completed(self, outcome: Completed, _now: int) -> None:
         """Answers an operation with the result of its submission."""

@@ -10,49 +10,43 @@ is far behind extends no timeout.
 
 from operator import attrgetter
 
-from quorate.kv.reads import Query
 from quorate.node.calls.requests import ReadBeforeWrite, Write
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.limits import NodeLimits
+from quorate.node.parsing.parser import Parser
 from quorate.node.requests.held_writes import has_muted_write, may_write_twice
 from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
 from quorate.node.requests.records import PendingRelay, PendingWrite
 from quorate.node.requests.session_requests import PendingOperation
-from quorate.protocol.replies import Reply
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.levels import Since
 from quorate.raft.entry import LARGE_DATA_BYTES
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US
-from quorate.replica.replica import Replica
 
 
-class Timeouts:
-    """Abandons the requests of one node that should wait no longer.
+class Timeouts(NodePart):
+    """Abandons the requests of one node that should wait no longer."""
 
-    Attributes:
-        extends_deadlines: whether requests get more time while parts of large messages move between
-            this node and others. Feature level 1 has no such messages.
-    """
-
-    def __init__(
-        self, pending: PendingRequests, replica: Replica[Query, Reply], limits: NodeLimits
-    ) -> None:
-        self.extends_deadlines = False
-        self._pending = pending
-        self._unanswered = pending.unanswered
-        self._slow_writes = pending.slow_writes
-        self._replica = replica
-        self._timeout_us = limits.command_timeout_us
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._pending = parts.get(PendingRequests)
+        self._unanswered = self._pending.unanswered
+        self._slow_writes = self._pending.slow_writes
+        self._shed = parts.get(ConnectionTable).shed
+        self._parser = parts.get(Parser)
+        self._replica = parts.replica
+        self._tickets = parts.tickets
+        self._timeout_us = parts.limits.command_timeout_us
         self._finishes_begun = False
         self._is_unsorted = False
 
-    @property
     def waiting_since(self) -> int | None:
-        """When the timeout of the oldest request began; None if everything is answered."""
+        """Returns when the timeout of the oldest request began; None if everything is answered."""
         if not self._unanswered:
             return None
         return next(iter(self._unanswered)).deadline - self._timeout_us
 
     def deadline(self, now: int) -> int | None:
-        """Returns when `expire` has something to do."""
         if not self._unanswered:
             return None
         is_refusing = self._pending.refusal is not None
@@ -60,21 +54,23 @@ class Timeouts:
             return now  # they began after the others were refused
         return self._due(next(iter(self._unanswered)))
 
-    def expire(
-        self, now: int, *, refusal: bytes | None, finishes_begun: bool, cannot_commit: bool
-    ) -> None:
-        """Answers requests that have timed out or that this node cannot serve.
+    def serve(self, turn: Turn) -> None:
+        if self._tickets.is_paused:
+            return
+        if self._shed and turn.refusal is None:
+            self._expire_all_of(self._shed)
+        self._finishes_begun = turn.finishes_begun
+        self._expire(turn.now, turn.refusal, cannot_commit=turn.cannot_commit)
 
-        Args:
-            now: the present time.
-            refusal: the answer to all requests, because this node cannot reach a leader; None if
-                it can, or may soon.
-            finishes_begun: whether requests that were submitted before wait for their outcome in
-                spite of the refusal.
-            cannot_commit: whether no request should wait any longer.
-        """
+    def withhold_data(self, now: int) -> None:
+        """Waiting requests get the refusal, or `UNKNOWN` if they were submitted."""
+        if not self._tickets.is_paused:
+            self._finishes_begun = False
+            self._expire(now, self.parts.turn.refusal, cannot_commit=False)
+
+    def _expire(self, now: int, refusal: bytes | None, *, cannot_commit: bool) -> None:
+        """Answers requests that have timed out or that this node cannot serve."""
         pending = self._pending
-        self._finishes_begun = finishes_begun
         pending.note_condition(now, refusal)
         if refusal is not None:
             for slot, request in list(self._unanswered.items()):
@@ -88,7 +84,7 @@ class Timeouts:
         self._abandon_due(now)
         pending.abandon_lost_reads()
 
-    def expire_all_of(self, connections: dict[int, Connection]) -> None:
+    def _expire_all_of(self, connections: dict[int, Connection]) -> None:
         """Answers the requests of these connections, by id, as if they had timed out."""
         if not any(each.is_running or each.backlog for each in connections.values()):
             return
@@ -164,7 +160,7 @@ class Timeouts:
         )
         if is_busy and not may_be_resent and slot.kind is not ReadBeforeWrite:
             return True
-        if not self.extends_deadlines or self._replica.pace.is_far_behind:
+        if self._parser.level < Since.LARGE_VALUES or self._replica.pace.is_far_behind:
             return False
         if self._replica.raft.handles_large_entry:
             return True

@@ -11,10 +11,12 @@ too if it still sends commands on data after a while. Connections that only watc
 from typing import Final
 
 from quorate.kv.table.definition import Definition
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.monitoring.serving_state import UNCONFIRMED
 from quorate.node.parsing.definition import needs_cluster
 from quorate.node.traits import Trait
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.wire.resp_reply import encode_error
 
 LOADING: Final = encode_error("LOADING", "this node cannot serve now: the command was not executed")
@@ -24,44 +26,41 @@ UNCONFIRMED_GRACE_US: Final = 15_000_000
 """Replaces `GRACE_US` while reads time out: all nodes may be down, and reconnecting is useless."""
 
 
-class Shedding:
-    """Sheds the clients of one node.
+class Shedding(NodePart):
+    """Sheds the clients of one node. It sleeps while the node serves."""
 
-    Args:
-        connections: all connections of the node, by id.
-        uses_loading: whether later connections get `LOADING`.
-
-    Attributes:
-        reason: why the node cannot serve; empty if it can. While it is set, call `note_command`
-            for each command. Read-only.
-        leaving: the connections that have yet to be closed, by id; read-only.
-    """
-
-    def __init__(self, connections: dict[int, Connection], *, uses_loading: bool) -> None:
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
         self.reason = ""
-        self.leaving: dict[int, Connection] = {}
-        self._connections = connections
-        self._uses_loading = uses_loading
+        """Why the node cannot serve. Unless it is empty, call `note_command` for each command."""
+        self._connections = parts.get(ConnectionTable).by_id
+        self._leaving = parts.get(ConnectionTable).shed
+        self._uses_loading = parts.limits.sheds_with_loading
         self._without_loading: set[int] = set()
+        self.sleep()
 
     def set_reason(self, reason: str) -> None:
         """Sheds clients for as long as the reason is not empty."""
         if bool(reason) != bool(self.reason):
-            self.leaving = self._connections.copy() if reason else {}
-            self._without_loading = set(self.leaving)
+            if reason:
+                self._leaving.update(self._connections)
+                self.wake()
+            else:
+                self._leaving.clear()
+                self.sleep()
+            self._without_loading = set(self._leaving)
         self.reason = reason
 
-    def forget(self, connection_id: int) -> None:
-        """Removes a client that has disconnected."""
-        self.leaving.pop(connection_id, None)
-        self._without_loading.discard(connection_id)
+    def forget(self, connection: Connection, _now: int) -> None:
+        self._leaving.pop(connection.id, None)
+        self._without_loading.discard(connection.id)
 
-    def take_idle(self) -> list[Connection]:
-        """Returns the connections to close now."""
-        idle = [each for each in self.leaving.values() if each.is_idle and not _is_sending(each)]
+    def end_turn(self, _turn: Turn) -> None:
+        idle = [each for each in self._leaving.values() if each.is_idle and not _is_sending(each)]
         for connection in idle:
-            del self.leaving[connection.id]
-        return [connection for connection in idle if not _observes_node(connection)]
+            del self._leaving[connection.id]
+            if not _observes_node(connection):
+                connection.end_input()
 
     def note_command(self, connection: Connection, command: Definition, now: int) -> bool:
         """Handles a command; returns whether it gets `LOADING`, after which its connection ends.
@@ -75,7 +74,7 @@ class Shedding:
             return False
         grace_us = UNCONFIRMED_GRACE_US if self.reason == UNCONFIRMED else GRACE_US
         if now >= connection.opened_at + grace_us:
-            self.leaving[connection.id] = connection
+            self._leaving[connection.id] = connection
         return self._uses_loading and connection.id not in self._without_loading
 
 

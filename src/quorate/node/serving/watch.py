@@ -11,89 +11,168 @@ request: subscribers, caches and blocked clients send none.
 
 from typing import Final
 
-from quorate.kv.reads import Query
-from quorate.node.monitoring.serving_state import ServingState
-from quorate.protocol.replies import Reply
+from quorate.node.calls.results import QUARANTINED, REMOVED, encode_not_leader
+from quorate.node.monitoring.overview import Overview
+from quorate.node.parsing.parser import Parser
+from quorate.node.serving.shedding import Shedding
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.status import Quarantine
+from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.deadlines import earliest
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
-from quorate.replica.replica import Replica
 
-PROBE_TICKET: Final = 0
-"""The ticket of the probe. The tickets of `PendingRequests` are positive."""
 CHECK_PERIOD_US: Final = 100_000
 ELECTION_TIMEOUTS: Final = 4
 """An election can take this many: up to two until it begins, and two more after a split vote."""
 
 
-class ServingWatch:
-    """Watches one node.
+class Serving(NodePart):
+    """Decides for each pass whether requests are submitted, wait or are refused."""
 
-    Args:
-        replica: makes the read.
-        state: gets `is_unconfirmed` and `is_far_behind`.
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._overview = parts.get(Overview)
+        self.state = self._overview.serving
+        self._replica = parts.replica
+        self._raft = parts.replica.raft
+        self._forwards = parts.settings.raft.forwarding
+        self.may_shed = parts.service.has_keys and self._forwards
+        """A program that embeds its own state machine cannot move to another node."""
+        self._named_leader: tuple[NodeId | None, Configuration] | None = None  # in `_not_leader`
+        self._not_leader = b""
+        self._is_leaving = False
+        self._cannot_commit_at: int | None = None
 
-    Attributes:
-        is_probing: whether the read is under way, so that `take_reports` is needed; read-only.
-        check_at: while there is a leader, `check` has nothing to do before this time; read-only.
-        deadline: when `check` has to be called even if nothing else happens; read-only.
-    """
+    def mark_removed(self) -> None:
+        self.state.was_removed = True
+        self.update_shedding()
 
-    def __init__(
-        self,
-        replica: Replica[Query, Reply],
-        state: ServingState,
-        *,
-        command_timeout_us: int,
-        election_timeout_us: int,
-    ) -> None:
-        self.is_probing = False
-        self.check_at = 0
-        self.deadline: int | None = None
-        self._replica = replica
-        self._state = state
-        self._timeout_us = max(command_timeout_us, ELECTION_TIMEOUTS * election_timeout_us)
+    def quarantine(self, cause: str, now: int) -> None:
+        """Begins a quarantine that the driver saves, unless the node has one."""
+        if self.state.quarantine is None:
+            quarantine = Quarantine(cause, self.parts.info.read_wall_clock_ms())
+            self.parts.turn.quarantine = quarantine
+            self.enter_quarantine(quarantine, now)
+
+    def enter_quarantine(self, quarantine: Quarantine, now: int) -> None:
+        self.state.quarantine = quarantine
+        self._replica.quarantine()
+        self.parts.turn.refusal = QUARANTINED
+        for part in self.parts.in_order:
+            part.withhold_data(now)
+        self.update_shedding()
+
+    def update_shedding(self) -> None:
+        """Begins or ends the shedding of clients, after a change of `state`."""
+        if self.may_shed:
+            reason = self.state.reason_not_to_serve
+            self.parts.turn.is_shedding = bool(reason)
+            self.parts.get(Shedding).set_reason(reason)
+            self.parts.get(Parser).is_level_current = not reason
+
+    def leave(self) -> None:
+        self._is_leaving = True
+
+    def advance(self, turn: Turn) -> None:
+        raft, state = self._raft, self.state
+        has_leader = raft.is_leader or (self._forwards and raft.leader is not None)
+        turn.can_submit = (
+            turn.has_version and turn.ends_batch and has_leader and self._replica.has_room
+        )
+        turn.refusal = self._refusal()
+        if state.was_removed:  # it can still answer the commands that it has forwarded
+            turn.finishes_begun = raft.leader is not None and state.quarantine is None
+        if self._is_leaving:
+            if has_leader:
+                self._cannot_commit_at = None
+            elif self._cannot_commit_at is None:
+                self._cannot_commit_at = turn.now + self.parts.settings.raft.election_timeout_us
+            due = self._cannot_commit_at
+            turn.cannot_commit = due is not None and turn.now >= due
+
+    def deadline(self, _now: int) -> int | None:
+        due = self._cannot_commit_at
+        return None if due is None or self.parts.are_idle() else due
+
+    def _refusal(self) -> bytes | None:
+        """Returns the answer to requests that this node cannot serve; None if it can."""
+        if self.state.was_removed:
+            return REMOVED
+        if self.state.quarantine is not None:
+            return QUARANTINED
+        if self._forwards or self._raft.is_leader:
+            return None
+        leader = self._raft.leader, self._raft.configuration
+        if leader != self._named_leader:
+            self._named_leader = leader
+            self._not_leader = encode_not_leader(self._overview.leader_address)
+        return self._not_leader
+
+
+class ServingWatch(NodePart):
+    """Sets `is_unconfirmed` and `is_far_behind`. It sleeps on a node that never sheds clients."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._replica = parts.replica
+        self._serving = parts.get(Serving)
+        self._state = self._serving.state
+        command_timeout_us = parts.limits.command_timeout_us
+        election_us = ELECTION_TIMEOUTS * parts.settings.raft.election_timeout_us
+        self._timeout_us = max(command_timeout_us, election_us)
         self._probe_us = command_timeout_us // 2  # before a request times out and ends the doubt
+        self._probe = 0  # the ticket of the read under way
+        self._check_at = 0  # while there is a leader, nothing is checked before this time
         self._doubted_at: int | None = None
         self._served_at = 0
         self._probed_at = 0
         self._fails_at = 0
         self._next_handover_at = 0
+        if not self._serving.may_shed:
+            self.sleep()
 
-    def check(self, now: int, *, waiting_since: int | None) -> bool:
-        """Updates the state; returns whether the replica got a new read.
-
-        Args:
-            now: the present time.
-            waiting_since: when the oldest unanswered request began, if there is one.
-        """
-        was_probing = self.is_probing
+    def advance(self, turn: Turn) -> None:
+        now = turn.now
+        if now < self._check_at and self._replica.raft.leader is not None:
+            return
         self._state.is_far_behind = self._replica.pace.is_far_behind
         if self._state.is_far_behind and now >= self._next_handover_at:
             self._hand_over(now)
-        if self._state.is_unconfirmed:
-            self.deadline = None
-        elif self._is_merely_busy(now):
-            self._served_at, self._doubted_at, self.deadline = now, None, None
-            self._fails_at = now + self._timeout_us
-        elif not self.is_probing:
-            self._probe_if_due(now, waiting_since)
-        else:
-            self._state.is_unconfirmed = now >= self._fails_at
-            self.deadline = None if now >= self._fails_at else self._fails_at
-        self.check_at = min(now + CHECK_PERIOD_US, self.deadline or now + CHECK_PERIOD_US)
-        return self.is_probing and not was_probing
+        due = self._check(now)
+        self.set_timer(due)
+        self._check_at = min(now + CHECK_PERIOD_US, due or now + CHECK_PERIOD_US)
+        self._serving.update_shedding()
 
-    def take_reports(self, reports: list[Report], now: int) -> list[Report]:
-        """Handles the reports of the replica; returns those that are meant for clients."""
-        others = [report for report in reports if report.ticket != PROBE_TICKET]
-        if len(others) < len(reports):
-            self.is_probing = self._state.is_unconfirmed = False
-            self._doubted_at = self.deadline = None
-            self._served_at = self.check_at = now
-            self._replica.pace.note_confirmed_read()
-        elif any(isinstance(report, Completed | ReadAnswered | ReadReady) for report in others):
+    def _check(self, now: int) -> int | None:
+        """Updates `is_unconfirmed`; returns when to check again even if nothing else happens."""
+        if self._state.is_unconfirmed:
+            return None
+        if self._is_merely_busy(now):
+            self._served_at, self._doubted_at = now, None
+            self._fails_at = now + self._timeout_us
+            return None
+        if not self._probe:
+            return self._probe_if_due(now)
+        self._state.is_unconfirmed = now >= self._fails_at
+        return None if now >= self._fails_at else self._fails_at
+
+    def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
+        """Notes progress during a probe. The probe's own report waits behind no client's."""
+        if not self._probe:
+            return reports
+        for report in reports:
+            if report.ticket == self._probe:
+                self.parts.tickets.deliver(report, now)
+                return [other for other in reports if other is not report]
+        if any(isinstance(each, Completed | ReadAnswered | ReadReady) for each in reports):
             # The node is slow, but serves: the read gets as much time as a client's.
             self._fails_at = max(self._fails_at, self._probed_at + self._timeout_us)
-        return others
+        return reports
+
+    def take_report(self, _report: Report, now: int) -> None:
+        self._probe, self._doubted_at, self._state.is_unconfirmed = 0, None, False
+        self._served_at = self._check_at = now
+        self._replica.pace.note_confirmed_read()
 
     def _hand_over(self, now: int) -> None:
         """Lets another node lead, if this one does: all writes wait for the leader's results."""
@@ -101,21 +180,24 @@ class ServingWatch:
         if successor is not None and self._replica.transfer_leadership(successor, now):
             self._next_handover_at = now + self._timeout_us
 
-    def _probe_if_due(self, now: int, waiting_since: int | None) -> None:
-        since = None if waiting_since is None else max(waiting_since, self._served_at)
+    def _probe_if_due(self, now: int) -> int | None:
+        oldest: int | None = None
+        for part in self.parts.in_order:
+            oldest = earliest(oldest, part.waiting_since())
+        since = None if oldest is None else max(oldest, self._served_at)
         if self._lacks_leader_or_state or self._replica.pace.are_reports_late:
             since = min(each for each in (since, self._doubted_at, now) if each is not None)
         self._doubted_at = since
         if since is None:
-            self.deadline = None
-        elif now < since + self._probe_us:
-            self.deadline = since + self._probe_us
-        else:
-            self._replica.read(PROBE_TICKET, None)
-            self.is_probing, self._probed_at = True, now
-            # After a pause of the process the doubt is old, and the read still needs its time.
-            self._fails_at = max(since + self._timeout_us, now + self._timeout_us // 3)
-            self.deadline = self._fails_at
+            return None
+        if now < since + self._probe_us:
+            return since + self._probe_us
+        self._probe, self._probed_at = self.parts.tickets.issue(self), now
+        self._replica.read(self._probe, None)
+        self.parts.turn.has_new_reads = True
+        # After a pause of the process the doubt is old, and the read still needs its time.
+        self._fails_at = max(since + self._timeout_us, now + self._timeout_us // 3)
+        return self._fails_at
 
     @property
     def _lacks_leader_or_state(self) -> bool:

@@ -5,15 +5,19 @@ from functools import partial
 from itertools import count, islice
 from typing import Final
 
-from quorate.kv.data.events.records import AllKeysChanged, KeyChanged, KeysTracked
-from quorate.kv.data.events.stream import KeyInterest
+from quorate.kv.data.events.records import AllKeysChanged, Event, KeyChanged, KeysTracked
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.tracker import Tracker, TrackingOptions
 from quorate.node.connections.waiter import Waiter
+from quorate.node.monitoring.sources import TrackingCounts
 from quorate.node.tracking.fan_out import FanOut
 from quorate.node.tracking.invalidations import Invalidation, InvalidationSender
 from quorate.node.tracking.key_table import KeyTable
 from quorate.node.tracking.prefix_table import ChangedKeys, PrefixTable
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.levels import Since
+from quorate.replica.outcomes import ReadReady, Report
 
 KEYS_PER_MESSAGE: Final = 1_000
 """In broadcast mode. A message is sorted and encoded without a pause."""
@@ -22,37 +26,27 @@ _KEYS_PER_TURN: Final = 1_000
 _EVERYTHING: Final = Invalidation(None)
 
 
-class Trackers:
-    """All tracking of one node. The attributes are read-only.
+class Trackers(NodePart):
+    """All tracking of one node. It sleeps while there is no tracker."""
 
-    Args:
-        connections: all connections of the node, by id.
-        interest: gets the keys whose changes matter.
-        max_bytes: the limit on the memory of the table of keys.
-
-    Attributes:
-        keys: the keys that trackers have read.
-        prefixes: the prefixes of trackers in broadcast mode.
-        fan_out: the invalidations that are not sent yet.
-        is_used: if not, `advance` has nothing to do.
-    """
-
-    def __init__(
-        self, connections: dict[int, Connection], interest: KeyInterest, max_bytes: int
-    ) -> None:
-        self.keys = KeyTable(interest, max_bytes)
-        self.prefixes = PrefixTable(interest)
-        self.is_used = False
-        self._connections = connections
-        self._sender = InvalidationSender(connections)
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        max_bytes = parts.limits.at_level(Since.MESSAGES).tracking_bytes
+        self.keys = KeyTable(parts.interest, max_bytes)
+        self.prefixes = PrefixTable(parts.interest)
+        self._connections = parts.get(ConnectionTable).by_id
+        self._sender = InvalidationSender(self._connections)
         self._trackers: dict[int, Tracker] = {}
         self.fan_out = FanOut(self._trackers, self._sender)
         self._ids = count(1)
         self._could_serve = False
         self._was_flushed = False
+        parts.listen(self, KeyChanged, KeysTracked, AllKeysChanged)
+        self.sleep()
 
-    def __len__(self) -> int:
-        return len(self._trackers)
+    def counts(self) -> TrackingCounts:
+        keys, prefixes = self.keys, len(self.prefixes)
+        return TrackingCounts(len(self._trackers), len(keys), keys.items, keys.size, prefixes)
 
     # ------------------------------------------------------------------ connections
 
@@ -67,9 +61,9 @@ class Trackers:
         tracker.options, tracker.is_redirect_broken = options, False
         for prefix in prefixes:
             self.prefixes.add(tracker, prefix)
-        self.is_used = True
+        self.wake()
 
-    def stop(self, connection: Connection) -> None:
+    def forget(self, connection: Connection, _now: int) -> None:
         """Ends the tracking of a connection, if there is any."""
         tracker, connection.state.tracker = connection.state.tracker, None
         if tracker is not None:
@@ -106,7 +100,7 @@ class Trackers:
 
     # ------------------------------------------------------------------ events of the machine
 
-    def take_event(self, event: KeyChanged | KeysTracked | AllKeysChanged) -> None:
+    def take_event(self, event: Event, _now: int) -> None:
         if not self._trackers:
             return
         if isinstance(event, KeyChanged):
@@ -115,6 +109,9 @@ class Trackers:
             self._add_keys(event)
         else:
             self._flush()
+
+    def machine_replaced(self, _now: int) -> None:
+        self.finish_all()
 
     def _flush(self) -> None:
         self.keys.clear()
@@ -152,24 +149,41 @@ class Trackers:
             or self._sender.can_release
         )
 
-    def advance(self, *, can_serve: bool) -> None:
+    def deadline(self, now: int) -> int | None:
+        return now if self.needs_turn else None
+
+    def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
+        """Sends invalidations, and defers reads while some remain."""
+        self._send_collected()
+        if not self.fan_out.has_work:
+            return reports
+        for report in reports:
+            if isinstance(report, ReadReady):
+                self.fan_out.defer(partial(self.parts.tickets.deliver, report, now))
+        return [report for report in reports if not isinstance(report, ReadReady)]
+
+    def end_turn(self, turn: Turn) -> None:
+        self.parts.deliver_events(turn.now)  # of the reads that were just answered
+
+    def advance(self, turn: Turn) -> None:
         """Sends the invalidations that were collected or held, and shrinks the table of keys.
 
-        Args:
-            can_serve: if not, the node may be cut off from the changes. Trackers that begin in
-                that state can read nothing, so they may stay.
+        A node that cannot serve may be cut off from the changes. Trackers that begin in that state
+        can read nothing, so they may stay.
         """
+        can_serve = turn.refusal is None and not turn.is_shedding
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
         self.fan_out.advance()
-        self.send_collected()
+        self._send_collected()
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
         self._sender.release_held()
-        self.is_used = bool(self._trackers) or self.needs_turn or self._sender.is_holding
+        if not (self._trackers or self.needs_turn or self._sender.is_holding):
+            self.sleep()
 
-    def send_collected(self) -> None:
+    def _send_collected(self) -> None:
         """Begins a round with the invalidations of prefixes and flushes, which changes share.
 
         Call it before reads are confirmed, so that their replies follow these invalidations too.

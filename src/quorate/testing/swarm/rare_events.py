@@ -275,7 +275,7 @@ RARE_EVENTS = (
         "a snapshot replaces the state under waiters",
         BlockedClients,
         "machine_replaced",
-        lambda blocked: blocked.is_active,
+        lambda blocked, _now: blocked.is_active,
     ),
     RareEvent("a node closes a waiter", BlockedClients, "_close_soon"),
     RareEvent("a node closes a subscriber", Broker, "_close"),
@@ -289,7 +289,12 @@ RARE_EVENTS = (
     RareEvent(
         "a change of subscriptions is repeated", CountWriter, "reset", lambda rows: rows.has_batch
     ),
-    RareEvent("a node closes its trackers", Trackers, "finish_all", len),
+    RareEvent(
+        "a node closes its trackers",
+        Trackers,
+        "finish_all",
+        lambda trackers: trackers.counts().clients,
+    ),
     RareEvent("a key is evicted", Victims, "_remove"),
     RareEvent("the data shrinks without a write", Evictor, "shrink"),
     RareEvent("reads are marked for eviction", Evictor, "mark_reads"),

@@ -8,8 +8,11 @@ from quorate.kv.table.subcommands import Subcommands
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.calls.requests import RelayedCommand
 from quorate.node.cluster.admin_requests import not_leader_error
+from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.cluster.members import Members
 from quorate.node.commands.context import NodeContext
 from quorate.node.commands.server.basics import request_snapshot
+from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
@@ -25,7 +28,7 @@ _MAX_TEXT_BYTES = 256  # of an address or a data id, as in the hello of a peer
 
 @ADMINISTRATION.command("QUORATE.ACKNOWLEDGE finding", _FLAGS, "Ends a finding of this node.")
 def acknowledge(context: NodeContext, finding: bytes) -> Reply:
-    return int(context.node.overview.acknowledge(finding.decode(errors="replace")))
+    return int(context.part(Overview).acknowledge(finding.decode(errors="replace")))
 
 
 @ADMINISTRATION.command("QUORATE.SNAPSHOT", _FLAGS, "Lets this node take a snapshot.")
@@ -37,7 +40,7 @@ def snapshot(context: NodeContext) -> Reply:
     "QUORATE.COMPARE", _FLAGS, "Lets all nodes compare their contents.", Trait.RELAYED
 )
 def compare(context: NodeContext) -> Reply:
-    overview = context.node.overview
+    overview = context.part(Overview)
     return overview.comparer.begin_round(context.now, leader_address=overview.leader_address)
 
 
@@ -50,11 +53,11 @@ def compare(context: NodeContext) -> Reply:
     is_raw=True,
 )
 def date(context: NodeContext) -> Reply:
-    overview = context.node.overview
+    overview = context.part(Overview)
     order = overview.stamps.checked(context.arguments)
     if len(order) != 3 or order[1].upper() not in {b"CORRECT", b"ADVANCE"}:
         raise RefusedError("syntax error")
-    is_corrected = context.node.level.dates.correct(
+    is_corrected = context.part(ClusterLevel).dates.correct(
         parse_integer(order[2]),
         context.now,
         shifts_deadlines=order[1].upper() == b"CORRECT",
@@ -72,10 +75,12 @@ def date(context: NodeContext) -> Reply:
     is_raw=True,
 )
 def level(context: NodeContext) -> Reply:
-    node = context.node
-    if len(node.overview.stamps.checked(context.arguments)) != 2:
+    overview = context.part(Overview)
+    if len(overview.stamps.checked(context.arguments)) != 2:
         raise RefusedError("wrong number of arguments for 'quorate.level' command")
-    is_raised = node.level.raise_to_latest(context.now, leader_address=node.overview.leader_address)
+    is_raised = context.part(ClusterLevel).raise_to_latest(
+        context.now, leader_address=overview.leader_address
+    )
     return OK if is_raised else SimpleString("The cluster has the latest level")
 
 
@@ -127,13 +132,13 @@ _MEMBER = Subcommands[Reply]("QUORATE.MEMBER", None, error=_MEMBER_SYNTAX)
 def member_(context: NodeContext, *arguments: bytes) -> Reply:
     if arguments[0].upper() == b"HEAL":  # for this node; all others are for the leader
         return _MEMBER.execute(context, arguments)
-    overview = context.node.overview
+    overview = context.part(Overview)
     order = overview.stamps.checked(context.arguments)[1:]
     if not context.node.replica.raft.is_leader:
         raise not_leader_error(overview.leader_address)
     match order:
         case [name, node, *rest, option, data_id] if option.upper() == b"DATA":
-            context.node.members.check_data_id(_node_id(node), data_id)
+            context.part(Members).check_data_id(_node_id(node), data_id)
             order = [name, node, *rest]
     try:
         return _MEMBER.execute(context, order)
@@ -152,7 +157,7 @@ def add(
     if not data_id or len(data_id) > _MAX_TEXT_BYTES or not data_id.isascii():
         raise RefusedError(f"bad data id '{printable(data_id)}': see `quorate status` of the node")
     member = Member(_node_id(node), _address(peer), _address(client), data_id.decode())
-    context.node.members.add(member, context.now, promote=not is_learner)
+    context.part(Members).add(member, context.now, promote=not is_learner)
     return OK
 
 
@@ -161,21 +166,21 @@ def add(
 )
 def remove(context: NodeContext, node: bytes, *options: bytes) -> Reply:
     force = _has_option(options, b"FORCE")
-    context.node.members.remove(_node_id(node), context.now, force=force)
+    context.part(Members).remove(_node_id(node), context.now, force=force)
     return OK
 
 
 @_MEMBER.define("PROMOTE id", "Let a learner vote when it has caught up.")
 def promote(context: NodeContext, node: bytes) -> Reply:
-    context.node.members.promote(_node_id(node), context.now)
+    context.part(Members).promote(_node_id(node), context.now)
     return OK
 
 
 @_MEMBER.define("ADDRESS id peer client", "Change the addresses of a member.")
 def address(context: NodeContext, node: bytes, peer: bytes, client: bytes) -> Reply:
-    present = context.node.members.find(_node_id(node))
+    present = context.part(Members).find(_node_id(node))
     member = Member(present.id, _address(peer), _address(client), present.data_id)
-    context.node.members.move(member, context.now)
+    context.part(Members).move(member, context.now)
     return OK
 
 
@@ -183,7 +188,7 @@ def address(context: NodeContext, node: bytes, peer: bytes, client: bytes) -> Re
 def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     if len(nodes) > 1:
         raise RefusedError(_MEMBER_SYNTAX)
-    context.node.members.transfer(_node_id(nodes[0]) if nodes else None, context.now)
+    context.part(Members).transfer(_node_id(nodes[0]) if nodes else None, context.now)
     return OK
 
 
@@ -193,7 +198,7 @@ def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     wrong_length="syntax: QUORATE.MEMBER HEAL data-id",
 )
 def heal(context: NodeContext, data_id: bytes) -> Reply:
-    context.node.overview.serving.order_healing(data_id)
+    context.part(Overview).serving.order_healing(data_id)
     return OK
 
 

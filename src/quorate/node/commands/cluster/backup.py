@@ -5,6 +5,8 @@ from functools import partial
 from quorate.kv.acl.users import User
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.subcommands import Subcommands
+from quorate.node.authorizer import Authorizer
+from quorate.node.backups import Backups
 from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.commands.context import NodeContext
 from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
@@ -50,17 +52,17 @@ def _begin_after_read(context: NodeContext, _result: Reply) -> Reply:
     connection, arguments = context.connection, context.arguments
     command = context.parser.find(arguments)
     try:
-        context.gateway.authorizer.check(connection, command, arguments, context.now)
+        context.part(Authorizer).check(connection, command, arguments, context.now)
     except RefusedError as error:
         return ErrorReply(error.code, error.text)
-    return context.gateway.backups.begin(connection)
+    return context.part(Backups).begin(connection)
 
 
 @_BACKUP.define("PROGRESS", "Return the stage, the bytes done in it, the size and the index.")
 def progress(context: NodeContext) -> Reply:
-    return context.gateway.backups.progress(context.connection, context.now)
+    return context.part(Backups).progress(context.connection, context.now)
 
 
 @_BACKUP.define("READ", "Return the next piece of the file.")
 def read(context: NodeContext) -> CommandResult:
-    return context.gateway.backups.next_piece(context.connection, context.now)
+    return context.part(Backups).next_piece(context.connection, context.now)

@@ -3,7 +3,9 @@
 import msgspec
 
 from quorate.node.commands.context import NodeContext
-from quorate.node.monitoring.metrics import describe_metrics
+from quorate.node.commands.server.info import NodeDescription
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.replies import Reply
@@ -15,21 +17,21 @@ DISCOVERY = NodeFamily("quorate", "The node and its cluster", Trait.NOT_IN_TRANS
     "QUORATE.LEADER", "loading stale", "The leader's client address, if known.", Trait.NO_RULE
 )
 def leader(context: NodeContext) -> Reply:
-    return context.node.overview.leader_address
+    return context.part(Overview).leader_address
 
 
 @DISCOVERY.command(
     "QUORATE.SERVERS", "loading stale", "The members' client addresses.", Trait.NO_RULE
 )
 def servers(context: NodeContext) -> Reply:
-    return context.node.overview.servers
+    return context.part(Overview).servers
 
 
 @DISCOVERY.command(
     "QUORATE.CLUSTER", "loading stale", "The cluster's id and its servers.", Trait.NO_RULE, level=6
 )
 def cluster(context: NodeContext) -> Reply:
-    overview = context.node.overview
+    overview = context.part(Overview)
     return (overview.info.cluster_id, context.state.user_name, *overview.servers)
 
 
@@ -37,7 +39,7 @@ def cluster(context: NodeContext) -> Reply:
     "QUORATE.IDENTITY", "loading stale", "What tells this cluster from any other.", Trait.NO_RULE
 )
 def identity(context: NodeContext) -> Reply:
-    return context.node.overview.identity
+    return context.part(Overview).identity
 
 
 @DISCOVERY.command(
@@ -53,7 +55,7 @@ def busy(context: NodeContext) -> Reply:
     # A long read may leave its node far behind, but would do that to the next node too.
     is_reading = replica.jobs.is_busy and not replica.state.is_entry_open
     is_working |= is_reading and replica.pace.is_far_behind
-    return int(is_working or bool(context.gateway.long_requests))
+    return int(is_working or bool(context.part(ConnectionTable).long_requests))
 
 
 @DISCOVERY.command(
@@ -65,7 +67,7 @@ def busy(context: NodeContext) -> Reply:
     Trait.OBSERVES_NODE,
 )
 def status(context: NodeContext) -> Reply:
-    return msgspec.json.encode(context.view().status)
+    return msgspec.json.encode(context.part(NodeDescription).view().status)
 
 
 @DISCOVERY.command(
@@ -76,7 +78,4 @@ def status(context: NodeContext) -> Reply:
     Trait.OBSERVES_NODE,
 )
 def metrics(context: NodeContext) -> Reply:
-    node = context.node
-    if node.metrics_reply is None:
-        node.metrics_reply = describe_metrics(context.sources())
-    return node.metrics_reply
+    return context.part(NodeDescription).metrics(context.now)

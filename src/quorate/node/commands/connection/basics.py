@@ -8,7 +8,10 @@ from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.commands.connection.subscriptions import ping_as_subscriber
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.state import ConnectionState
+from quorate.node.messages.broker import Broker
+from quorate.node.monitoring.meter import Meter
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
+from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
@@ -62,11 +65,11 @@ def select(context: NodeContext, index: bytes) -> Reply:
     Trait.WHILE_SUBSCRIBED,
 )
 def reset(context: NodeContext) -> Reply:
-    context.node.meter.monitors.remove(context.connection)
-    context.gateway.trackers.stop(context.connection)
+    context.part(Meter).monitors.remove(context.connection)
+    context.part(Trackers).forget(context.connection, context.now)
     old, new = context.state, ConnectionState()
     new.library, new.library_version = old.library, old.library_version
-    context.gateway.broker.forget(context.connection)
+    context.part(Broker).forget(context.connection, context.now)
     context.connection.state = new
     return SimpleString("RESET")
 

@@ -6,8 +6,11 @@ from functools import partial
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
+from quorate.node.auth.logins import Logins
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.commands.connection import tracking
 from quorate.node.commands.context import NodeContext
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name
 from quorate.node.connections.state import ALL_REQUESTS
@@ -76,7 +79,7 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
                 tests.append(partial(_has_address, int(side == b"LADDR"), value))
             case b"TYPE":
                 tests.append(partial(_has_type, _type(value)))
-            case b"USER" if value in context.node.logins.known.users.by_name:
+            case b"USER" if value in context.part(Logins).known.users.by_name:
                 tests.append(partial(_has_user, value))
             case b"USER":
                 raise RefusedError(f"No such user '{printable(value)}'")
@@ -95,7 +98,7 @@ def kill(context: NodeContext, *options: bytes) -> Reply:
     flags=_ADMIN,
 )
 def list_(context: NodeContext, *options: bytes) -> Reply:
-    connections = context.gateway.connections
+    connections = context.part(ConnectionTable).by_id
     listed: Iterable[Connection]
     match options:
         case []:
@@ -186,7 +189,9 @@ def unblock(context: NodeContext, client_id: bytes, *options: bytes) -> Reply:
     if reason not in {b"TIMEOUT", b"ERROR"}:
         raise RefusedError("CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     with_error = reason == b"ERROR"
-    return int(context.gateway.blocked.unblock(parse_integer(client_id), with_error=with_error))
+    return int(
+        context.part(BlockedClients).unblock(parse_integer(client_id), with_error=with_error)
+    )
 
 
 _CLIENT.define_help(wrong_length="")
@@ -194,12 +199,12 @@ _CLIENT.define_help(wrong_length="")
 
 def _kill(context: NodeContext, matches: Callable[[Connection], bool]) -> int:
     """Closes the matching connections, the caller's own after its reply; returns how many."""
-    killed = [each for each in context.gateway.connections.values() if matches(each)]
+    killed = [each for each in context.part(ConnectionTable).by_id.values() if matches(each)]
     for connection in killed:
         if connection is context.connection:
             context.close()
         else:
-            context.gateway.killed.append(connection.id)
+            context.part(ConnectionTable).killed.append(connection.id)
     return len(killed)
 
 

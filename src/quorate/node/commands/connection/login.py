@@ -3,9 +3,10 @@
 from quorate.kv.acl.users import DEFAULT_NAME
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.syntax import parse_integer
-from quorate.node.auth.logins import MAX_LOGIN_BYTES
+from quorate.node.auth.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.description import connection_name
+from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import Admission, Credentials, NodeFamily
 from quorate.node.parsing.parser import Arguments
 from quorate.node.traits import Trait
@@ -28,7 +29,7 @@ def _credentials_of_auth(arguments: Arguments) -> Credentials:
     admission=Admission(credentials=_credentials_of_auth),
 )
 def auth(context: NodeContext, *arguments: bytes) -> Reply:
-    if len(arguments) == 1 and context.node.logins.known.users.default.passwords is None:
+    if len(arguments) == 1 and context.part(Logins).known.users.default.passwords is None:
         raise RefusedError(
             "AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
@@ -50,11 +51,11 @@ def _credentials_of_hello(arguments: Arguments) -> Credentials | None:
     admission=Admission(credentials=_credentials_of_hello),
 )
 def hello(context: NodeContext) -> Reply:
-    state, overview = context.state, context.node.overview
+    state, overview = context.state, context.part(Overview)
     protocol, name, credentials = _parse_hello(context.arguments)
     if credentials is not None:
         _log_in(context, credentials)
-    if context.node.logins.is_unauthenticated(state):
+    if context.part(Logins).is_unauthenticated(state):
         raise RefusedError(
             "HELLO must be called with the client already authenticated, otherwise the HELLO "
             "<proto> AUTH <user> <pass> option can be used to authenticate the client and "
@@ -76,7 +77,7 @@ def hello(context: NodeContext) -> Reply:
 
 
 def _log_in(context: NodeContext, credentials: Credentials) -> None:
-    context.node.logins.log_in(
+    context.part(Logins).log_in(
         context.connection,
         credentials,
         context.now,

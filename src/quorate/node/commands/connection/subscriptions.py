@@ -10,13 +10,16 @@ from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import RefusedError
 from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
 from quorate.kv.table.access import MAX_CHANNEL_BYTES
+from quorate.node.authorizer import Authorizer
 from quorate.node.calls.request_sizes import MANY_ARGUMENTS, longest_argument
 from quorate.node.calls.requests import Immediate
-from quorate.node.commands.context import GatewayParts, NodeContext
+from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.messages.broker import Broker
 from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.traits import Trait
+from quorate.node.turn import NodeParts
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
@@ -63,7 +66,7 @@ _define(
 
 
 def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
-    connection, broker = context.connection, context.gateway.broker
+    connection, broker = context.connection, context.part(Broker)
     names = context.arguments[1:]
     limit = MAX_PATTERN_BYTES if kind == PATTERN else MAX_CHANNEL_BYTES
     if joins and longest_argument(names) > limit:
@@ -75,7 +78,7 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
     return _NO_REPLY
 
 
-def continue_subscribing(connection: Connection, gateway: GatewayParts, now: int) -> bool:
+def continue_subscribing(connection: Connection, parts: NodeParts, now: int) -> bool:
     """Ends the wait for confirmations if the next request is one more subscription command.
 
     It has to be accepted at once, since an error would overtake the confirmations. It also has to
@@ -95,8 +98,8 @@ def continue_subscribing(connection: Connection, gateway: GatewayParts, now: int
     return (
         command is not None
         and longest_argument(following) <= MAX_PATTERN_BYTES
-        and gateway.authorizer.admits_at_once(connection, command, following)
-        and gateway.broker.interrupt_wait(connection, now)
+        and parts.get(Authorizer).admits_at_once(connection, command, following)
+        and parts.get(Broker).interrupt_wait(connection, now)
     )
 
 
@@ -106,5 +109,5 @@ def ping_as_subscriber(context: NodeContext, reply: Reply) -> CommandResult:
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)
     encoded = b"" if context.state.muted_requests else context.encode(reply)
-    context.gateway.broker.ping(connection, encoded, context.now)
+    context.part(Broker).ping(connection, encoded, context.now)
     return _NO_REPLY

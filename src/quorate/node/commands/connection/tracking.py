@@ -6,9 +6,11 @@ from quorate.kv.errors import RefusedError
 from quorate.kv.table.parsing import syntax_error
 from quorate.kv.table.syntax import parse_integer
 from quorate.node.commands.context import NodeContext
+from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.ids import is_connection_of
 from quorate.node.connections.tracker import Tracker, TrackingOptions
 from quorate.node.tracking.prefix_table import MAX_PREFIXES_OF_CONNECTION
+from quorate.node.tracking.trackers import Trackers
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 from quorate.slices import pause_point
 
@@ -20,9 +22,9 @@ _ONLY_AFTER_OFF = (
 
 def tracking(context: NodeContext, mode: bytes, *arguments: bytes) -> Reply:
     options, prefixes = _parse_options(context, arguments)
-    trackers, tracker = context.gateway.trackers, context.state.tracker
+    trackers, tracker = context.part(Trackers), context.state.tracker
     if mode.upper() == b"OFF":
-        trackers.stop(context.connection)
+        trackers.forget(context.connection, context.now)
         return OK
     if mode.upper() != b"ON":
         raise syntax_error()
@@ -98,7 +100,7 @@ def _cover_transaction(context: NodeContext) -> None:
     """A queued call runs after the reads of its transaction, too late to have them tracked."""
     tracker = context.state.tracker
     if context.is_queued and tracker is not None:
-        context.gateway.trackers.invalidate_all(tracker)
+        context.part(Trackers).invalidate_all(tracker)
 
 
 def _parse_options(
@@ -135,7 +137,7 @@ def _parse_options(
 
 def _parse_redirect(context: NodeContext, text: bytes) -> int:
     target = parse_integer(text)
-    if target in context.gateway.connections:
+    if target in context.part(ConnectionTable).by_id:
         return target
     reason = "The client ID you want redirect to does not exist"
     raft = context.node.replica.raft

@@ -9,15 +9,16 @@ afterwards, and puts its reply in place of the `PONG`.
 from typing import cast
 
 from quorate.kv.errors import RefusedError
+from quorate.node.authorizer import Authorizer
 from quorate.node.calls.encoded_replies import end_of_replies
 from quorate.node.calls.reply_estimates import estimated_bytes
+from quorate.node.calls.results import UNKNOWN
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.transactions import ABORTED, NOT_SUPPORTED, WATCHED_BYTES, Queue
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeCommand, NodeFamily
 from quorate.node.parsing.parser import Arguments
 from quorate.node.parsing.transaction_limits import check_watched
-from quorate.node.requests import results
 from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, ErrorReply, Reply
@@ -136,7 +137,7 @@ class _LocalPart:
             state.database = self._database_before
             return
         if not reply.startswith(b"*%d\r\n" % self._length):  # the leader's reply makes no sense
-            slot.reply = results.UNKNOWN
+            slot.reply = UNKNOWN
             return
         self._context.now = now
         parts: list[bytes] = []
@@ -161,7 +162,7 @@ class _LocalPart:
         try:
             command = context.parser.find(arguments)
             assert isinstance(command, NodeCommand)
-            context.gateway.authorizer.check(context.connection, command, arguments, context.now)
+            context.part(Authorizer).check(context.connection, command, arguments, context.now)
             return context.encode(cast("Reply", context.run(command)))
         except RefusedError as error:
             return encode_error(error.code, error.text)

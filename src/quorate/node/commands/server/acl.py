@@ -18,8 +18,10 @@ from quorate.kv.formats.entries import encode_request
 from quorate.kv.table.access import CATEGORIES
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
 from quorate.kv.table.syntax import parse_integer
+from quorate.node.auth.logins import Logins
 from quorate.node.auth.permissions import check_call, check_name, unknown_subcommand
 from quorate.node.calls.requests import Write
+from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.commands.context import NodeContext
 from quorate.node.parsing.definition import Barrier, CommandResult, NodeFamily
 from quorate.node.traits import Trait
@@ -134,12 +136,12 @@ def load(_: NodeContext) -> Reply:
 
 @_ACL.define("LOG [<count> | RESET]", "Return or forget the latest refusals of this node.")
 def log(context: NodeContext, *arguments: bytes) -> Reply:
-    given, denials = _optional(context, arguments), context.node.logins.denials
+    given, denials = _optional(context, arguments), context.part(Logins).denials
     if given is not None and given.upper() == b"RESET":
         denials.clear()
         return OK
     count = _DEFAULT_DENIALS if given is None else parse_integer(given)
-    return denials.describe(count, context.now, context.node.level.date_ms(context.now))
+    return denials.describe(count, context.now, context.part(ClusterLevel).date_ms(context.now))
 
 
 @_ACL.define("SAVE", "Do nothing: each change is on the disks before it is answered.")
@@ -174,7 +176,7 @@ _ACL.define_help(flags="")
 
 
 def _users(context: NodeContext) -> Users:
-    return context.node.logins.known.users
+    return context.part(Logins).known.users
 
 
 def _optional(context: NodeContext, arguments: tuple[bytes, ...]) -> bytes | None:
@@ -186,7 +188,7 @@ def _optional(context: NodeContext, arguments: tuple[bytes, ...]) -> bytes | Non
 
 def _change(context: NodeContext, change: UserChange) -> Barrier:
     """Returns the write. A dry run keeps a password in an invalid rule out of the log."""
-    known = context.node.logins.known
+    known = context.part(Logins).known
     changed, _ = apply_change(known.users, change, partial(check_name, context.parser.table))
     if changed.is_open and known.has_admin_password:
         raise RefusedError(

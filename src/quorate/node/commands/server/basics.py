@@ -3,9 +3,13 @@
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.parsing import parse_timeout_ms
 from quorate.kv.table.syntax import parse_integer
+from quorate.node.authorizer import Authorizer
+from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.commands.context import NodeContext
+from quorate.node.commands.server.info import NodeDescription
 from quorate.node.connections.state import SyncGoal
 from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.monitoring.overview import Overview
 from quorate.node.parsing.definition import CommandResult, NodeFamily
 from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer, matches_integer
@@ -18,7 +22,7 @@ _SYNC_POLL_US = 1000
 
 @SERVER.command("TIME", "loading stale fast", "The date, in seconds since 1970 and microseconds.")
 def time(context: NodeContext) -> Reply:
-    date_ms = context.node.level.date_ms(context.now)
+    date_ms = context.part(ClusterLevel).date_ms(context.now)
     return [b"%d" % (date_ms // 1000), b"%d" % (date_ms % 1000 * 1000)]
 
 
@@ -26,7 +30,7 @@ def time(context: NodeContext) -> Reply:
 def wait(context: NodeContext, numreplicas: bytes, timeout: bytes) -> Reply:
     parse_integer(numreplicas)
     parse_timeout_ms(timeout)
-    return context.node.overview.majority - 1
+    return context.part(Overview).majority - 1
 
 
 @SERVER.command(
@@ -48,7 +52,7 @@ def waitaof(
     outcome = _await_local_sync(context, timeout_ms) if local and not context.is_queued else False
     if isinstance(outcome, Wait):
         return outcome
-    return [int(outcome), context.node.overview.majority - 1]
+    return [int(outcome), context.part(Overview).majority - 1]
 
 
 def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
@@ -65,7 +69,7 @@ def _await_local_sync(context: NodeContext, timeout_ms: int) -> bool | Wait:
         longest_us = context.node.limits.command_timeout_us
         deadline = now + min(1000 * timeout_ms or longest_us, longest_us)
         context.state.sync_goal = SyncGoal(connection.request_number, deadline)
-        return context.gateway.authorizer.wait_for_read_index(connection, now, deadline)
+        return context.part(Authorizer).wait_for_read_index(connection, now, deadline)
     if goal.index is None and connection.has_present_users:
         goal.index = raft.commit_index
     is_synced = goal.index is not None and raft.durable_index >= goal.index
@@ -93,7 +97,7 @@ def swapdb(context: NodeContext, first: bytes, second: bytes) -> Reply:
     "BGSAVE [SCHEDULE]", "admin noscript @quorate", "Takes a snapshot in the background."
 )
 def bgsave(context: NodeContext, *options: bytes) -> Reply:
-    is_busy = context.view().status.snapshot_taking is not None
+    is_busy = context.part(NodeDescription).view().status.snapshot_taking is not None
     is_scheduled = [option.upper() for option in options] == [b"SCHEDULE"]
     if options and not is_scheduled:
         raise RefusedError("syntax error")
@@ -107,12 +111,12 @@ def bgsave(context: NodeContext, *options: bytes) -> Reply:
     "LASTSAVE", "loading stale fast @admin @dangerous", "The date of the last snapshot."
 )
 def lastsave(context: NodeContext) -> Reply:
-    return context.sources().last_save_s
+    return context.part(NodeDescription).sources(context.now).last_save_s
 
 
 def request_snapshot(context: NodeContext) -> Reply:
     """Requests a snapshot, if there is anything new; returns the status reply."""
-    status = context.view().status
+    status = context.part(NodeDescription).view().status
     if status.snapshot_is_lost:
         raise RefusedError(
             "this node has lost its snapshot and waits for one from the leader: there is "

@@ -10,15 +10,20 @@ from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_requ
 from quorate.kv.glob import glob_matches
 from quorate.kv.table.settings import CLUSTER_SETTINGS, parse_between, settings_at, shown_settings
 from quorate.kv.table.subcommands import WRONG_NUMBER, Subcommands
+from quorate.node.auth.logins import Logins
 from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.connection import ReplySlot
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.node.parsing.definition import Admission, Barrier, CommandResult, NodeFamily
+from quorate.node.tracking.trackers import Trackers
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
+from quorate.protocol.status import Statistics
 
 SETTINGS = NodeFamily("server", "Settings")
 _CONFIG = Subcommands[Barrier]("CONFIG", "admin")
@@ -90,7 +95,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
 def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
     """Changes all settings of a call, or none: those of the cluster by one write."""
     pairs = list(zip(arguments[::2], arguments[1::2], strict=False))
-    _check_requirepass(pairs, is_open=context.node.logins.known.users.is_open)
+    _check_requirepass(pairs, is_open=context.part(Logins).known.users.is_open)
     if len(arguments) % 2:
         raise _CONFIG.refusal(WRONG_NUMBER, b"SET")
     of_cluster, of_node = _parse_changes(context, pairs)
@@ -119,8 +124,8 @@ def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
     was_unknown=True,
 )
 def resetstat(context: NodeContext) -> Reply:
-    context.node.statistics.reset()
-    context.node.meter.reset_commands()
+    context.part(Statistics).reset()
+    context.part(Meter).reset_commands()
     return OK
 
 
@@ -134,8 +139,8 @@ _CONFIG.define_help(flags="", was_unknown=True)
 
 def _settings(context: NodeContext) -> dict[str, str]:
     """Returns the settings with which a Redis server would behave like this node."""
-    level, meter, figures = context.level, context.node.meter, context.node.overview.figures
-    limits, info = context.node.limits.at_level(level), context.node.overview.info
+    level, meter, figures = context.level, context.part(Meter), context.part(Overview).figures
+    limits, info = context.node.limits.at_level(level), context.part(Overview).info
     longest = limits.max_value_bytes if level < Since.LARGE_VALUES else limits.max_large_value_bytes
     settings = {
         "appendfsync": "always",
@@ -154,7 +159,7 @@ def _settings(context: NodeContext) -> dict[str, str]:
         "slowlog-max-len": str(meter.slow_log.max_length),
         "stop-writes-on-bgsave-error": "no",
         "timeout": "0",
-        "tracking-table-max-keys": str(context.gateway.trackers.keys.max_keys),
+        "tracking-table-max-keys": str(context.part(Trackers).keys.max_keys),
         "unixsocket": info.unix_socket,
     }
     return dict(sorted((settings | shown_settings(figures.settings, level)).items()))
@@ -197,8 +202,8 @@ def _parse(name: str, parse: Callable[[bytes], ValueT], text: bytes) -> ValueT:
 
 
 def _set_on_node(context: NodeContext, numbers: dict[str, int]) -> None:
-    slow_log, events = context.node.meter.slow_log, context.node.meter.events
-    tracked = context.gateway.trackers.keys
+    slow_log, events = context.part(Meter).slow_log, context.part(Meter).events
+    tracked = context.part(Trackers).keys
     tracked.max_keys = numbers.get("tracking-table-max-keys", tracked.max_keys)
     events.threshold_ms = numbers.get("latency-monitor-threshold", events.threshold_ms)
     slow_log.threshold_us = numbers.get("slowlog-log-slower-than", slow_log.threshold_us)

@@ -31,7 +31,7 @@ def debug(context: NodeContext, *arguments: bytes) -> CommandResult:
 
 @_DEBUG.define("SLEEP <seconds>", "Let the node answer nothing for this time.")
 def sleep(context: NodeContext, seconds: bytes) -> Reply:
-    longest_us, gateway = context.node.limits.debug_sleep_us, context.gateway
+    longest_us, ready = context.node.limits.debug_sleep_us, context.node.turn.ready
     refusal = RefusedError(f"DEBUG SLEEP takes 0 to {longest_us / 1e6:g} seconds")
     try:
         sleep_us = float(seconds) * 1e6
@@ -39,7 +39,7 @@ def sleep(context: NodeContext, seconds: bytes) -> Reply:
         raise refusal from None
     if not 0 <= sleep_us <= longest_us:
         raise refusal
-    gateway.sleep_us = min(longest_us, gateway.sleep_us + round(sleep_us))
+    ready.sleep_us = min(longest_us, ready.sleep_us + round(sleep_us))
     return OK
 
 

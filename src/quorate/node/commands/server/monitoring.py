@@ -4,11 +4,16 @@ from itertools import zip_longest
 
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.table.subcommands import SURPLUS, Subcommands
+from quorate.node.authorizer import Authorizer
 from quorate.node.commands.context import NodeContext
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.connections.connection import Connection
 from quorate.node.monitoring.histogram import Histogram
+from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
 from quorate.node.parsing.definition import NodeFamily
 from quorate.node.traits import Trait
+from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
@@ -30,6 +35,25 @@ _GRAPH_COLUMNS = 80
 _GRAPH_ROWS = 4
 
 
+class MonitorWatch(NodePart):
+    """Closes the monitors that have lost their permission. It sleeps while there is no monitor."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._monitors = parts.get(Meter).monitors
+        self.sleep()
+
+    def add(self, connection: Connection) -> None:
+        self._monitors.add(connection)
+        self.wake()
+
+    def advance(self, _turn: Turn) -> None:
+        forbidden = self._monitors.forbidden(self.parts.get(Authorizer).may_monitor)
+        self.parts.get(ConnectionTable).killed.extend(forbidden)
+        if not self._monitors.count:
+            self.sleep()
+
+
 @MONITORING.command(
     "MONITOR",
     "admin noscript loading stale",
@@ -38,7 +62,7 @@ _GRAPH_ROWS = 4
     Trait.OBSERVES_NODE,
 )
 def monitor(context: NodeContext) -> Reply:
-    context.node.meter.monitors.add(context.connection)
+    context.part(MonitorWatch).add(context.connection)
     return OK
 
 
@@ -65,17 +89,17 @@ def slowlog_get(context: NodeContext, count: bytes = b"10", *surplus: bytes) -> 
         raise _SLOWLOG.refusal(SURPLUS, context.arguments[1])
     if not is_integer(count) or int(count) < -1:
         raise RefusedError("count should be greater than or equal to -1")
-    return context.node.meter.slow_log.newest(None if count == b"-1" else int(count))
+    return context.part(Meter).slow_log.newest(None if count == b"-1" else int(count))
 
 
 @_SLOWLOG.define("LEN", "Return the length of the slowlog.")
 def slowlog_len(context: NodeContext) -> Reply:
-    return len(context.node.meter.slow_log)
+    return len(context.part(Meter).slow_log)
 
 
 @_SLOWLOG.define("RESET", "Reset the slowlog.")
 def slowlog_reset(context: NodeContext) -> Reply:
-    context.node.meter.slow_log.clear()
+    context.part(Meter).slow_log.clear()
     return OK
 
 
@@ -97,12 +121,12 @@ def latency(context: NodeContext, *arguments: bytes) -> Reply:
 
 @_LATENCY.define("DOCTOR", "Return a human readable latency analysis report.")
 def doctor(context: NodeContext) -> Reply:
-    return _report(context.node.meter.events)
+    return _report(context.part(Meter).events)
 
 
 @_LATENCY.define("GRAPH <event>", "Return an ASCII latency graph for the <event> class.")
 def graph(context: NodeContext, event: bytes) -> Reply:
-    meter, name = context.node.meter, printable(event)
+    meter, name = context.part(Meter), printable(event)
     if name not in meter.events.series:
         raise RefusedError(f"No samples available for event '{name}'")
     return _graph(name, meter.events.series[name], meter.date_us(context.now) // 1_000_000)
@@ -110,12 +134,12 @@ def graph(context: NodeContext, event: bytes) -> Reply:
 
 @_LATENCY.define("HISTORY <event>", "Return time-latency samples for the <event> class.")
 def history(context: NodeContext, event: bytes) -> Reply:
-    return list(context.node.meter.events.series.get(printable(event), LatencySeries()).samples)
+    return list(context.part(Meter).events.series.get(printable(event), LatencySeries()).samples)
 
 
 @_LATENCY.define("LATEST", "Return the latest latency samples for all events.")
 def latest(context: NodeContext) -> Reply:
-    series = context.node.meter.events.series
+    series = context.part(Meter).events.series
     return [[name, *each.samples[-1], each.longest_ms] for name, each in series.items()]
 
 
@@ -123,7 +147,7 @@ def latest(context: NodeContext) -> Reply:
     "RESET [<event> ...]", "Reset latency data of these <event> classes (default: all)."
 )
 def latency_reset(context: NodeContext, *events: bytes) -> Reply:
-    series = context.node.meter.events.series
+    series = context.part(Meter).events.series
     names = series.keys() & (map(printable, events) if events else series)
     for name in names:
         del series[name]
@@ -137,7 +161,7 @@ def histograms(context: NodeContext, *commands: bytes) -> Reply:
     wanted = {printable(command).lower() for command in commands}
     return {
         name: _distribution(histogram)
-        for name, histogram in context.node.meter.by_command().items()
+        for name, histogram in context.part(Meter).by_command().items()
         if name in wanted or not wanted
     }
 

@@ -31,22 +31,22 @@ def sentinel(context: NodeContext, *arguments: bytes) -> Reply:
 
 @_SENTINEL.define("GET-MASTER-ADDR-BY-NAME <name>", "Return the address of the master mymaster.")
 def master_address(context: NodeContext, name: bytes) -> Reply:
-    address = context.node.overview.master_address
+    address = context.part(Overview).master_address
     return [*_address(address)] if name == SERVICE and address is not None else NULL_ARRAY
 
 
 @_SENTINEL.define("MASTER <name>", "Return the master: this node, if it can serve.")
 def master(context: NodeContext, name: bytes) -> Reply:
-    address = context.node.overview.master_address
+    address = context.part(Overview).master_address
     if name != SERVICE or address is None:
         raise _no_such_master()
-    return _master(address, context.node.overview)
+    return _master(address, context.part(Overview))
 
 
 @_SENTINEL.define("MASTERS", "The same in a list.", was_unknown=True)
 def masters(context: NodeContext) -> Reply:
-    address = context.node.overview.master_address
-    return [] if address is None else [_master(address, context.node.overview)]
+    address = context.part(Overview).master_address
+    return [] if address is None else [_master(address, context.part(Overview))]
 
 
 @_SENTINEL.define("SLAVES <name>", "An older name of REPLICAS.", is_listed=False)
@@ -61,7 +61,7 @@ def replicas(_: NodeContext, name: bytes) -> Reply:
 def sentinels(context: NodeContext, name: bytes) -> Reply:
     if name != SERVICE:
         raise _no_such_master()
-    overview = context.node.overview
+    overview = context.part(Overview)
     return [
         _instance(address, "sentinel")
         for address in overview.servers[1:]
@@ -77,7 +77,7 @@ _SENTINEL.define_help(wrong_length="")
 )
 def role(context: NodeContext) -> Reply:
     """A node that cannot serve is a replica without a link to its master."""
-    overview = context.node.overview
+    overview = context.part(Overview)
     if not overview.serving.reason_not_to_serve:
         return [b"master", context.node.replica.raft.commit_index, []]
     address = overview.master_address

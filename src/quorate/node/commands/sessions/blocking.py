@@ -11,6 +11,7 @@ from quorate.kv.acl.users import User
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import Attempt, encode_request
 from quorate.kv.table.definition import Command
+from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.requests import Write
 from quorate.node.commands.context import NodeContext
 from quorate.node.connections.waiter import Waiter, deadline_after
@@ -65,7 +66,7 @@ def await_ticket(context: NodeContext) -> Waiter | int:
     context.parse_inner(command, call, context.size)
     demand = context.parser.demand(command, call)
     if demand is None:
-        return context.gateway.blocked.claims.new_ticket()
+        return context.part(BlockedClients).claims.new_ticket()
     return Waiter(
         context.connection,
         command,

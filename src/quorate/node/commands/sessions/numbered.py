@@ -18,6 +18,7 @@ from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.table.definition import Command, Definition
 from quorate.node.auth.permissions import check_permission
+from quorate.node.authorizer import Authorizer
 from quorate.node.calls.reply_estimates import (
     MAX_MEASURED_KEYS,
     answered_keys,
@@ -30,6 +31,7 @@ from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.state import ConnectionState
 from quorate.node.parsing.definition import Admission, NodeFamily
 from quorate.node.parsing.parser import Arguments, Parser, parse_number
+from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.levels import Since
@@ -150,7 +152,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
 def batch(context: NodeContext) -> SessionOperation:
     """The batch ends before a slow write that should not share its entry."""
     parser, state, arguments = context.parser, context.state, context.arguments
-    authorizer, slow_writes = context.gateway.authorizer, context.gateway.slow_writes
+    authorizer, slow_writes = context.part(Authorizer), context.part(PendingRequests).slow_writes
     database = parser.database(state)
     session = parse_number(arguments[1], "session", least=1)
     owner = _owner(state, arguments[2])

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorate.kv.reads import Query, read
+from quorate.node.blocking.clients import BlockedClients
 from quorate.protocol.replies import Reply, Shaped
 from quorate.testing.simulator.checks.history import NEVER, NumberedWrite
 from quorate.testing.simulator.machines.driver import MemoryDriver
@@ -222,7 +223,7 @@ class WatchedPop:
         self._queue = queue
         self._pop = pop
         self._driver: MemoryDriver = server.driver
-        self._attempts = server.driver.node.gateway.listeners.blocked.attempts
+        self._attempts = server.driver.node.parts.get(BlockedClients).attempts
         self._stream = stream
         self._connection = next((n for n, s in server.driver.sockets.items() if s is stream), None)
         self._parser = ReplyParser()

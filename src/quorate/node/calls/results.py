@@ -3,6 +3,7 @@
 The Clerk has an exception for each error code; docs/reference/errors.md lists them.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from quorate.codec.batch import (
@@ -40,6 +41,9 @@ QUARANTINED = encode_error(
 READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
 _UNDONE = UNDONE.encode()
 _ABORTED = b"-EXECABORT " + _UNDONE
+
+EncodeReply = Callable[[bytes, RespVersion], bytes]
+"""Turns a reply of the state machine into one for the client."""
 
 _ONE_BYTE_INTEGERS: Final = 128
 """MessagePack stores each smaller number as the one byte with its value."""
