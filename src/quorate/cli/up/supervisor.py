@@ -38,6 +38,7 @@ _RESTART_POLL_S = 0.1
 _RESTART_TIMEOUT_S = 120.0
 """How long a request to restart waits for the nodes to serve."""
 _REQUEST_MARGIN_S = 10.0
+"""`--restart-dead` waits this much longer for the answer."""
 _SOCKET_NAME = "up.sock"
 
 
@@ -50,7 +51,7 @@ class Supervisor:
         self._dead = _DeadNodes(cluster, directory)
         self._servers = cluster.servers
         self._members: dict[int, MemberStatus] = {}
-        self._leader: tuple[int, int] | None = None
+        self._leader: tuple[int, int] | None = None  # its id and its term
         self._leaderless_polls = 0
         self._is_refused = False
         self._is_ready = False

@@ -1,4 +1,4 @@
-"""Checks the records of a source, and writes them into the cluster."""
+"""The job of an import: it checks the records of a source, and writes them into the cluster."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -61,9 +61,7 @@ class ImportJob:
                 continue
             keys += record.is_first
             key = record.database, record.key
-            if (
-                problem := why_unsupported(record, has_streams=self.target.has_streams)
-            ) is not None:
+            if problem := why_unsupported(record, has_streams=self.target.has_streams):
                 unsupported += key != last
                 first, last = first or (key, problem), key
                 continue
