@@ -17,11 +17,11 @@ pytestmark = pytest.mark.processes
 def clerk(cluster):
     """A Clerk of a cluster with a feed of `c:`, which keeps three changes."""
     with Clerk(cluster.servers) as clerk:
-        clerk.delete_feed("c:")
         for key in list(clerk.scan("c:")):
             clerk.delete(key)
         clerk.create_feed("c:", max_length=3)
         yield clerk
+        clerk.delete_feed("c:")  # other files share the cluster, and no flush removes a feed
 
 
 @pytest.fixture
