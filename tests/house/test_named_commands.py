@@ -19,7 +19,13 @@ ROOT = Path(__file__).parents[2]
 OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*[a-z]\b(?![-{])")
 COMMAND_LINE = re.compile(r"(?:`|\n *(?:\$ )?)quorate ([a-z][^`|;\n]*)")
 FOREIGN_COMMAND_LINE = re.compile(r"`(?!quorate )[a-z][\w-]* --[^`]*`")
-OF_OTHER_PROGRAMS = {"--enable-optimizations", "--requirepass", "--sparse"}  # Python, Redis, tar
+OF_OTHER_PROGRAMS = {
+    "--enable-optimizations",  # Python
+    "--force-reinstall",  # pip
+    "--no-deps",  # pip
+    "--requirepass",  # Redis
+    "--sparse",  # tar
+}
 
 
 @functools.cache
