@@ -259,3 +259,11 @@ def test_noticed_damage_costs_the_disk():
 def test_append_that_got_oom_is_no_gap_in_a_pipeline_whose_replies_were_lost():
     """A worker frees memory between two appends of a pipeline, so only the second takes effect."""
     World(RunOptions(seed=590232, seconds=12, coordination=True, redis_clients=True, tempo=3)).run()
+
+
+@pytest.mark.soak
+@pytest.mark.processor(300)
+def test_lease_too_short_for_a_slow_leader_is_no_failure():
+    """The leader commits 12 entries a second, and two leases of 0.3 s need 20 renewals."""
+    features = ("users", "collections", "scripts", "queues", "coordination", "redis_clients")
+    World(draw_options(600007, seconds=4, tempo=6, **dict.fromkeys(features, True))).run()

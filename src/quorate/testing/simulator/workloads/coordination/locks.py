@@ -218,6 +218,9 @@ class _SimulatedKeeper:
 _PLACES = {"lock": 1, "semaphore": 2, "election": 1}
 _TTLS_US = (300_000, 300_000, 1_000_000)
 """Shorter than programs may choose, so that leases end often in a short run."""
+_MAX_FAILED_CALLS = 20
+"""After the faults, a waiter with the short lease starts over with the long one at this count. A
+leader on a slow line may commit fewer entries than the renewals of short leases need."""
 _LAST_TTL_US = 300_000_000
 """The last holders renew nothing, so that all nodes can catch up with the log."""
 _TIMEOUTS_US = (None, None, None, 0, 100_000, 1_000_000)
@@ -276,6 +279,7 @@ class _Attempt(msgspec.Struct):
     history: LockHistory
     claim: RecordedClaim
     resume: Callable[[object], None] | None = None
+    failed_calls: int = 0
 
     def end_wait(self, *, is_acquired: bool) -> None:
         resume, self.resume = self.resume, None
@@ -301,14 +305,15 @@ class _LockProcess:
         self._locks = locks
         self._process = clerk.process
         self._attempts: dict[Contender, _Attempt] = {}
+        self.have_faults_ended = False
         self.keeper = _SimulatedKeeper(
             self._name.encode(), clerk, on_event=self._note_event, on_result=self._note_result
         )
 
-    def acquire(self, history: LockHistory, *, is_last: bool) -> Program[Contender | None]:
+    def acquire(self, history: LockHistory, ttl_us: int) -> Program[Contender | None]:
         """Waits for a lock; returns its holder, or None after a timeout, cancellation or error."""
         rng, name = self._run.rng, self._locks.new_name(self._name)
-        ttl_us = _LAST_TTL_US if is_last else rng.choice(_TTLS_US)
+        is_last = ttl_us == _LAST_TTL_US
         contender = Contender(self._locks.terms(history, name, ttl_us))
         self._attempts[contender] = attempt = _Attempt(history, RecordedClaim(name, self._run.now))
 
@@ -320,6 +325,8 @@ class _LockProcess:
         if not is_last and rng.random() < _CANCELLATIONS:
             self._process.after(rng.randrange(1, PAUSE_US), partial(self._cancel, contender))
         if not (yield begin):
+            if attempt.failed_calls >= _MAX_FAILED_CALLS:
+                return (yield from self.acquire(history, max(_TTLS_US)))
             return None
         self._maybe_pause(ttl_us, "holders paused")
         return contender
@@ -364,6 +371,11 @@ class _LockProcess:
         contender = lock_call.contender
         attempt = self._attempts[contender]
         self._process.after(0, partial(self._locks.check_believers, attempt.history))
+        is_short = contender.terms.ttl_us == min(_TTLS_US)
+        if isinstance(result, ClerkError) and is_short and self.have_faults_ended:
+            attempt.failed_calls += 1
+            if attempt.failed_calls == _MAX_FAILED_CALLS:
+                self._process.after(0, partial(self._cancel, contender))
         is_late = contender.state is ContenderState.WAITING and (
             self._process.now >= contender.expires_at
         )
@@ -411,6 +423,11 @@ class ContendingClient(CrashingClient):
     def is_idle(self) -> bool:
         return super().is_idle and (self._process is None or self._process.keeper.is_idle)
 
+    def stop(self) -> None:
+        super().stop()
+        if self._process is not None:
+            self._process.have_faults_ended = True
+
     def _programs(self, clerk: SimulatedClerk) -> list[Program[None]]:
         self._process = process = _LockProcess(self.name, self._run, self._locks, clerk)
         return [self._contend(process) for _ in range(_CLAIMS_PER_PROCESS)]
@@ -419,7 +436,7 @@ class ContendingClient(CrashingClient):
         rng = self._run.rng
         while not self._stopped:
             history = rng.choice(self._locks.histories)
-            contender = yield from process.acquire(history, is_last=False)
+            contender = yield from process.acquire(history, rng.choice(_TTLS_US))
             if contender is not None:
                 for _ in range(rng.choice((0, 1, 2, 2))):
                     yield from process.write(contender)
@@ -433,7 +450,7 @@ def hold_all(run: CoordinationRun, locks: Locks, clerk: SimulatedClerk) -> Progr
     process = _LockProcess("last", run, locks, clerk)
     for history in locks.histories:
         for _ in range(history.places):
-            while (yield from process.acquire(history, is_last=True)) is None:
+            while (yield from process.acquire(history, _LAST_TTL_US)) is None:
                 yield PAUSE_US
 
 
