@@ -3,15 +3,14 @@
 import asyncio
 import contextlib
 import json
-import os
 import resource
-import signal
 import socket
 from pathlib import Path
 
 import redis
 from tests.support.eventually import HANG_S, eventually
 
+from quorate.protocol.addresses import parse_address
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 from quorate.tools.local_cluster.cluster import LocalCluster
 from quorate.wire.resp_client import ReplyParser, encode_command
@@ -24,15 +23,15 @@ QUICK_ELECTION = ("--election-timeout-ms", "100", "--heartbeat-ms", "20")
 
 
 class Cluster:
-    """A `LocalCluster`, with the questions that tests have about it."""
+    """A `LocalCluster`, with blocking methods and the questions that tests have about it."""
 
     def __init__(self, directory, *, nodes=3, serve_options=(), **options):
         self.local = LocalCluster.create(
             directory, nodes=nodes, serve_options=serve_options, **options
         )
-        self.nodes = [member.id for member in self.local.members]
-        self._addresses = {m.id: _host_and_port(m.client) for m in self.local.members}
-        self._peer_addresses = {m.id: _host_and_port(m.peer) for m in self.local.members}
+        self.nodes = self.local.nodes
+        self._addresses = {m.id: tuple(parse_address(m.client)) for m in self.local.members}
+        self._peer_addresses = {m.id: tuple(parse_address(m.peer)) for m in self.local.members}
 
     @property
     def servers(self):
@@ -118,14 +117,11 @@ class Cluster:
     @contextlib.contextmanager
     def paused(self, *nodes):
         """Stops processes until the context is left; their sockets stay open."""
-        pids = [self.local.pid(node) for node in nodes]
-        for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
+        self.local.pause(*nodes)
         try:
             yield
         finally:
-            for pid in pids:
-                os.kill(pid, signal.SIGCONT)
+            self.local.resume(*nodes)
 
     def __enter__(self):
         return self
@@ -195,8 +191,3 @@ class Connection:
 
     def __exit__(self, *_):
         self.socket.close()
-
-
-def _host_and_port(address):
-    host, _, port = address.rpartition(":")
-    return host, int(port)

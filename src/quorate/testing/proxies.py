@@ -1,4 +1,4 @@
-"""TCP proxies between the servers, one for each direction of each pair.
+"""TCP proxies between servers, one for each direction of each pair, and a cluster behind them.
 
 A server sends its messages over connections that it opens itself. So a fault of the proxy from node
 1 to node 2 affects only what node 1 sends to node 2. A blocked proxy holds data back, as TCP does
@@ -16,7 +16,8 @@ import msgspec
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
 from quorate.runtime.net.local_ports import LOOPBACK
-from quorate.tools.local_cluster.cluster_file import LocalMember
+from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalMember
 
 _CHUNK_BYTES = 64 * 1024
 _MAX_CHUNKS = 64
@@ -204,3 +205,32 @@ class Proxies:
             for node in some
             for proxy in self.one_way([node], others) + self.one_way(others, [node])
         ]
+
+
+class ProxiedCluster(LocalCluster):
+    """A new cluster on free ports, whose nodes reach each other only through proxies.
+
+    Args:
+        program: replaces the `quorate` command. Its first argument is the file of a `ProxyTable`.
+    """
+
+    def __init__(
+        self, directory: Path, *, nodes: int, program: Sequence[str], serve_options: Sequence[str]
+    ) -> None:
+        self._table_path = directory / "proxies.json"
+        super().__init__(
+            directory,
+            ClusterFile.create(directory, nodes),
+            serve_options=serve_options,
+            program=(*program, str(self._table_path)),
+        )
+        self.proxies = Proxies(self.members)
+
+    async def open_proxies(self) -> None:
+        """Runs the proxies on this event loop. No node can start before that."""
+        (await self.proxies.open()).save(self._table_path)
+
+    def heal(self) -> None:
+        """Ends all faults of the network."""
+        for proxy in self.proxies.all:
+            proxy.reset()

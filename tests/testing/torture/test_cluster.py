@@ -19,29 +19,23 @@ ONE, TWO = map(NodeId, (1, 2))
 @pytest.fixture
 async def cluster(tmp_path):
     """Three nodes that serve."""
-    cluster = ClusterUnderTest.create(tmp_path, nodes=3, program=PROGRAM)
-    with cluster.cluster:
-        await cluster.start()
+    cluster = ClusterUnderTest(tmp_path, nodes=3, program=PROGRAM)
+    with cluster:
+        await cluster.found()
         try:
             yield cluster
         finally:
             await cluster.proxies.close()
 
 
-async def status(cluster, node):
-    found = (await cluster.cluster.statuses())[cluster.nodes.index(node)]
-    assert found is not None
-    return found
-
-
 @pytest.mark.processes
 @pytest.mark.long
 async def test_node_without_data_rejoins(cluster):
-    before = await status(cluster, TWO)
+    before = await cluster.status(TWO)
     cluster.delete_data(TWO)
     assert cluster.nodes_without_data == [TWO]
     await cluster.recover_node(TWO)
-    after = await status(cluster, TWO)
+    after = await cluster.status(TWO)
     assert after.data_id != before.data_id
     assert all(member.votes for member in after.members)
     assert cluster.nodes_without_data == []
@@ -52,11 +46,10 @@ async def test_node_without_data_rejoins(cluster):
 @pytest.mark.processes
 async def test_node_ends_until_its_disk_is_repaired(cluster):
     for faults in (DiskFaults(syncs_fail=True), DiskFaults(free_space=ReportedSpace.NONE)):
-        leader = await cluster.leader()
-        assert leader is not None
+        leader = (await cluster.leader()).id
         cluster.set_disk_faults(leader, faults)
-        cluster.kill([leader])
-        cluster.start_node(leader)  # writes to its disk when it starts
+        cluster.kill(leader)
+        cluster.start_if_down(leader)  # writes to its disk when it starts
         assert await cluster.wait_for_exit(leader, HANG_S)
         await cluster.repair_disk(leader)
         await cluster.repair_all()
@@ -68,7 +61,7 @@ async def test_node_ends_until_its_disk_is_repaired(cluster):
 async def test_unexpected_exit_is_recorded(cluster):
     await cluster.stop_node(TWO)
     assert cluster.errors == []
-    os.kill(cluster.cluster.pid(ONE), signal.SIGTERM)
+    os.kill(cluster.pid(ONE), signal.SIGTERM)
     assert await cluster.wait_for_exit(ONE, HANG_S)
     (error,) = cluster.errors
     assert error.startswith("node 1 has ended: exit status 0")

@@ -5,14 +5,14 @@ import contextlib
 import signal
 import sys
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.client.connection.ask import NoAnswerError, ask, leader_among
+from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.client.drivers.notices import silence_notices
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
@@ -27,7 +27,7 @@ from quorate.testing.demo.workload import (
     total,
     verify,
 )
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.tools.local_cluster.cluster import LocalCluster, ResultT, poll
 from quorate.tools.local_cluster.cluster_file import LocalClusterError
 
 MIN_APPENDS = 5_000
@@ -35,7 +35,7 @@ MIN_APPENDS = 5_000
 
 _TIMEOUT_S = 60.0  # of each step, for slow machines
 _SAMPLE_S = 0.25
-_POLL_S = 0.02
+_MIN_SAMPLE_S = 0.02
 _STEADY_S = 3.0
 _ONE_DOWN_S = 2.0
 _ALL_DOWN_S = 0.5
@@ -200,37 +200,24 @@ class Demo:
     # ------------------------------------------------------------------ waiting
 
     async def _leader(self, *, after_term: int = 0) -> NodeStatus:
-        """Waits for a leader of a term after this one."""
-        async with self._waiting_for("a leader"):
-            while True:
-                leader = leader_among(await self._cluster.statuses())
-                if leader is not None and leader.term > after_term:
-                    return leader
-                await asyncio.sleep(_POLL_S)
+        async def elected() -> NodeStatus | None:
+            leader = await self._cluster.leader()
+            return leader if leader and leader.term > after_term else None
+
+        return await _wait_for("a leader", elected)
 
     async def _applied(self, node: NodeId, index: int) -> NodeStatus:
-        """Waits until the node has applied the log up to this index."""
-        async with self._waiting_for(f"node {node} to catch up"):
-            while True:
-                for status in await self._cluster.statuses():
-                    if status is not None and status.id == node and status.last_applied >= index:
-                        return status
-                await asyncio.sleep(_POLL_S)
+        async def caught_up() -> NodeStatus | None:
+            status = await self._cluster.status(node)
+            return status if status and status.last_applied >= index else None
+
+        return await _wait_for(f"node {node} to catch up", caught_up)
 
     async def _wait_for_appends(self, *, more_than: int) -> None:
-        async with self._waiting_for("an acknowledgement"):
-            while self._workload.acknowledged <= more_than:  # noqa: ASYNC110 - counted elsewhere
-                await asyncio.sleep(_POLL_S)
+        async def has_more() -> bool:
+            return self._workload.acknowledged > more_than
 
-    @contextlib.asynccontextmanager
-    async def _waiting_for(self, what: str) -> AsyncIterator[None]:
-        try:
-            async with asyncio.timeout(_TIMEOUT_S):
-                yield
-        except TimeoutError as error:
-            raise DemoFailedError(
-                f"timed out after {_TIMEOUT_S:g} s while waiting for {what}"
-            ) from error
+        await _wait_for("an acknowledgement", has_more)
 
     # ------------------------------------------------------------------ sampling
 
@@ -253,7 +240,7 @@ class Demo:
         statuses = await self._cluster.statuses()
         now, acknowledged = self._loop.time(), self._workload.acknowledged
         new = acknowledged - self._sampled_acknowledged
-        rate = new / max(now - self._sampled_at, _POLL_S)
+        rate = new / max(now - self._sampled_at, _MIN_SAMPLE_S)
         self._sampled_at, self._sampled_acknowledged = now, acknowledged
         running = self._cluster.running
         nodes = [
@@ -264,6 +251,15 @@ class Demo:
 
     def _print(self, text: str) -> None:
         self._display.print_event(self._loop.time() - self._begun_at, text)
+
+
+async def _wait_for(what: str, check: Callable[[], Awaitable[ResultT | None]]) -> ResultT:
+    try:
+        return await poll(check, _TIMEOUT_S)
+    except TimeoutError as error:
+        raise DemoFailedError(
+            f"timed out after {_TIMEOUT_S:g} s while waiting for {what}"
+        ) from error
 
 
 # ---------------------------------------------------------------------- the command

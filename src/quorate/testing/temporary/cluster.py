@@ -62,7 +62,7 @@ class TemporaryNode:
         client_closers: list[Callable[[], object]],
     ) -> None:
         self.id = node
-        self.address = supervisor.members[node].client
+        self.address = supervisor.servers[node - 1]
         self.host, self.port = parse_address(self.address)
         self.url = f"redis://{self.address}"
         self._supervisor = supervisor
@@ -93,27 +93,27 @@ class TemporaryNode:
     @property
     def is_running(self) -> bool:
         """Whether it has a process, which may be paused."""
-        return self._loop.call(self._supervisor.is_running, self.id)
+        return self._loop.call(lambda: self.id in self._supervisor.running)
 
     def kill(self) -> None:
         """Ends the process with SIGKILL, as in a crash."""
-        self._loop.call(self._supervisor.kill, self.id)
+        self._loop.call(self._supervisor.kill_node, self.id)
 
     def stop(self) -> None:
         """Ends the process with SIGTERM, as in a deployment: a leader hands over first."""
-        self._loop.call(self._supervisor.stop, self.id)
+        self._loop.run(self._supervisor.stop_node, self.id)
 
     def start(self) -> None:
         """Starts the node again with its data. If it is part of a majority, waits for a leader."""
-        self._loop.call(self._supervisor.start, self.id)
+        self._loop.run(self._supervisor.start_nodes, self.id)
 
     def pause(self) -> None:
         """Freezes the process with SIGSTOP: its connections stay open, and nothing answers."""
-        self._loop.call(self._supervisor.pause, self.id)
+        self._loop.call(self._supervisor.pause_node, self.id)
 
     def resume(self) -> None:
         """Lets a paused process continue."""
-        self._loop.call(self._supervisor.resume, self.id)
+        self._loop.call(self._supervisor.resume_node, self.id)
 
     def log(self) -> str:
         """Returns what the node has logged since the cluster was started or last made `fresh`."""
@@ -174,16 +174,16 @@ class TemporaryCluster:
             directory = Path(stack.enter_context(folder)).absolute()
             supervisor = Supervisor(directory, self._size, self._serve_options)
             loop = stack.enter_context(contextlib.closing(_LoopThread()))
-            loop.call(supervisor.open_proxies)
-            stack.callback(loop.call, supervisor.close)
+            loop.run(supervisor.open_proxies)
+            stack.callback(loop.run, supervisor.close)
             stack.callback(self._close_clients, keep=0)
             nodes = tuple(
                 TemporaryNode(node, supervisor, loop, self._client_closers)
-                for node in supervisor.members
+                for node in supervisor.nodes
             )
             self._started = _StartedCluster(supervisor, loop, nodes, stack.pop_all())
         try:
-            loop.call(supervisor.found)
+            loop.run(supervisor.found)
         except BaseException as error:
             self.__exit__(type(error), error, error.__traceback__)
             raise
@@ -266,7 +266,7 @@ class TemporaryCluster:
             LocalClusterError: at once if there is no majority, or after `timeout` seconds.
         """
         supervisor, loop, nodes, _ = self._running
-        return nodes[loop.call(supervisor.wait_for_leader, timeout).id - 1]
+        return nodes[loop.run(supervisor.wait_for_leader, timeout).id - 1]
 
     def followers(self) -> list[TemporaryNode]:
         """Waits for a leader, and returns the other nodes that have a process."""
@@ -306,7 +306,7 @@ class TemporaryCluster:
         restores the settings. If the members were changed or the user `default` was locked out, a
         new cluster starts at the same addresses. Leaving it closes the clients made inside.
         """
-        self._running.loop.call(self._running.supervisor.reset)
+        self._running.loop.run(self._running.supervisor.reset)
         earlier_clients = len(self._client_closers)
         try:
             yield self
@@ -345,7 +345,7 @@ class _LoopThread:
         self._thread = threading.Thread(target=self._loop.run_forever, name="quorate", daemon=True)
         self._thread.start()
 
-    def call(
+    def run(
         self,
         function: Callable[Arguments, Coroutine[Any, Any, Result]],
         *arguments: Arguments.args,
@@ -365,8 +365,21 @@ class _LoopThread:
         finally:
             future.cancel()  # after Ctrl-C, or the time limit of a test
 
+    def call(
+        self,
+        function: Callable[Arguments, Result],
+        *arguments: Arguments.args,
+        **options: Arguments.kwargs,
+    ) -> Result:
+        """Calls a plain function on the loop, and waits for its result."""
+
+        async def work() -> Result:
+            return function(*arguments, **options)
+
+        return self.run(work)
+
     def close(self) -> None:
-        self.call(_cancel_other_tasks)
+        self.run(_cancel_other_tasks)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()

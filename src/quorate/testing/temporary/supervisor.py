@@ -6,9 +6,7 @@ a new cluster founded, at the same addresses.
 
 import asyncio
 import contextlib
-import os
 import shutil
-import signal
 import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
@@ -26,9 +24,8 @@ from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.runtime.net.local_ports import free_ports
-from quorate.testing.proxies import Proxies
-from quorate.tools.local_cluster.cluster import LocalCluster
+from quorate.testing.proxies import ProxiedCluster
+from quorate.tools.local_cluster.cluster import poll
 from quorate.tools.local_cluster.cluster_file import ClusterFile, LocalClusterError
 
 TIMEOUT_S = 60.0
@@ -37,46 +34,25 @@ TIMEOUT_S = 60.0
 _PROGRAM = (sys.executable, "-P", "-m", "quorate.testing.temporary.server")
 _STATUS_TIMEOUT_S = 2.0
 _CLEANING_ATTEMPTS = 3
-_POLL_S = 0.02
 
 
-class Supervisor:
-    """A local cluster behind proxies. All its coroutines run on one event loop.
-
-    Args:
-        directory: an empty directory.
-        nodes: the number of nodes.
-        serve_options: additional options of `quorate serve`.
-
-    Attributes:
-        members: the nodes by their ids. Their addresses never change.
-    """
+class Supervisor(ProxiedCluster):
+    """Refuses actions that do not fit the state of a node. Use it on one event loop only."""
 
     def __init__(self, directory: Path, nodes: int, serve_options: Sequence[str]) -> None:
-        ports = free_ports(2 * nodes)
-        file = ClusterFile.of_ports(ports[:nodes], ports[nodes:])
-        self.members = {member.id: member for member in file.members}
-        self._table_path = directory / "proxies.json"
-        self._directory = directory / "cluster"
-        self._serve_options = serve_options
-        self._local = self._new_local_cluster(file)
-        self._proxies = Proxies(file.members)
+        super().__init__(directory, nodes=nodes, program=_PROGRAM, serve_options=serve_options)
         self._clean_state: _CleanState | None = None
-        self._groups = [set(self.members)]  # only nodes of one group reach each other
-        self._paused: set[NodeId] = set()
+        self._groups = [set(self.nodes)]  # only nodes of one group reach each other
         self._ended: dict[NodeId, str] = {}  # how each node that does not run has ended
         self._log_starts: dict[NodeId, int] = {}
 
     # ------------------------------------------------------------------ the whole cluster
 
-    async def open_proxies(self) -> None:
-        (await self._proxies.open()).save(self._table_path)
-
     async def found(self) -> None:
         """Starts all nodes of a new cluster, and waits until they serve."""
-        await self.start(*self.members)
+        await self.start_nodes(*self.nodes)
         try:
-            self._clean_state = await _CleanState.read(self._local.servers)
+            self._clean_state = await _CleanState.read(self.servers)
         except NoAnswerError as error:
             raise LocalClusterError(f"the new cluster does not serve: {error}") from None
 
@@ -84,27 +60,24 @@ class Supervisor:
         """Ends all faults and cleans the cluster; founds a new one if that is impossible."""
         if not await self._clean():
             await self._replace()
-        self._log_starts = {
-            node: self._local.log_path(node).stat().st_size for node in self.members
-        }
+        self._log_starts = {node: self.log_path(node).stat().st_size for node in self.nodes}
 
     async def close(self) -> None:
         self._kill_all()
-        await self._proxies.close()
+        await self.proxies.close()
 
     async def _clean(self) -> bool:
         if self._clean_state is None:
             return False
-        await self.heal()
-        for node in self._paused & set(self._running()):
-            await self.resume(node)
+        self.heal()
+        self.resume(*self.paused)
         try:
-            await self.start(*(set(self.members) - set(self._running())))
+            await self.start_nodes(*(set(self.nodes) - set(self.running)))
             members = (await self.wait_for_leader(TIMEOUT_S)).members
         except LocalClusterError:  # such as a password, or a damaged data directory
             return False
         if [(m.id, m.client_address, m.votes) for m in sorted(members, key=lambda m: m.id)] != [
-            (m.id, m.client, True) for m in self.members.values()
+            (m.id, m.client, True) for m in self.members
         ]:
             return False
         for _ in range(_CLEANING_ATTEMPTS):  # an election may interrupt it
@@ -119,113 +92,91 @@ class Supervisor:
         self._kill_all()
         self._clean_state = None
         self._log_starts.clear()
-        await self.heal()
-        shutil.rmtree(self._directory)
-        file = ClusterFile.of_ports(
-            [parse_address(member.client).port for member in self.members.values()],
-            [parse_address(member.peer).port for member in self.members.values()],
+        self.heal()
+        for folder in filter(Path.is_dir, self.directory.iterdir()):
+            shutil.rmtree(folder)
+        self._file = ClusterFile.of_ports(
+            [parse_address(member.client).port for member in self.members],
+            [parse_address(member.peer).port for member in self.members],
         )
-        self._local = self._new_local_cluster(file)
+        self._file.save(self.directory)
         await self.found()
 
-    def _new_local_cluster(self, file: ClusterFile) -> LocalCluster:
-        file.save(self._directory)
-        program = (*_PROGRAM, str(self._table_path))
-        return LocalCluster(
-            self._directory, file, serve_options=self._serve_options, program=program
-        )
-
     def _kill_all(self) -> None:
-        self._local.kill(*self._local.running)
-        self._local.stop()
-        self._paused.clear()
+        self.kill(*self.running)
+        self.stop()
 
     # ------------------------------------------------------------------ processes
 
-    async def start(self, *nodes: NodeId) -> None:
+    async def start_nodes(self, *nodes: NodeId) -> None:
         """Starts nodes, and waits until they answer and, if there is a majority, for a leader."""
         for node in nodes:
-            if node in self._running():
+            if node in self.running:
                 raise RuntimeError(f"cannot start node {node}: it is {self._state(node)}")
-            self._local.start_node(node)
+            self._note_exits()
+            self.start_node(node)
             self._ended.pop(node, None)
+
+        async def all_answer() -> bool:
+            for node in nodes:
+                if node not in self.running:
+                    raise LocalClusterError(f"node {node} did not start: it is {self._state(node)}")
+            return all(await asyncio.gather(*map(self._status, nodes)))
+
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                for node in nodes:
-                    while await self._status(node) is None:
-                        self._check_started(nodes)
-                        await asyncio.sleep(_POLL_S)
+            await poll(all_answer, TIMEOUT_S)
+            self._note_initialized()
         except TimeoutError:
             raise LocalClusterError(f"a node has not started within {TIMEOUT_S:g} s") from None
         if self._majority() & set(nodes):
             await self.wait_for_leader(TIMEOUT_S)
 
-    async def kill(self, node: NodeId) -> None:
+    def kill_node(self, node: NodeId) -> None:
         self._require(node, "kill", "running", "paused")
-        self._local.kill(node)
-        self._paused.discard(node)
+        self.kill(node)
         self._ended[node] = "killed"
 
-    async def stop(self, node: NodeId) -> None:
+    async def stop_node(self, node: NodeId) -> None:
         self._require(node, "stop", "running")
-        self._local.begin_stop(node)
-        try:
-            async with asyncio.timeout(TIMEOUT_S):
-                while node in self._running():  # noqa: ASYNC110 - another process
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            raise LocalClusterError(f"node {node} has not stopped within {TIMEOUT_S:g} s") from None
+        self.begin_stop(node)
+        if not await self.wait_for_exit(node, TIMEOUT_S):
+            raise LocalClusterError(f"node {node} has not stopped within {TIMEOUT_S:g} s")
+        self._note_exits()
         self._ended[node] = "stopped"
 
-    async def pause(self, node: NodeId) -> None:
+    def pause_node(self, node: NodeId) -> None:
         self._require(node, "pause", "running")
-        pid = self._local.pid(node)
-        os.kill(pid, signal.SIGSTOP)
-        os.waitpid(pid, os.WUNTRACED)  # noqa: ASYNC222 - it returns at once
-        self._paused.add(node)
+        self.pause(node)
 
-    async def resume(self, node: NodeId) -> None:
+    def resume_node(self, node: NodeId) -> None:
         self._require(node, "resume", "paused")
-        os.kill(self._local.pid(node), signal.SIGCONT)
-        self._paused.remove(node)
+        self.resume(node)
 
-    async def is_running(self, node: NodeId) -> bool:
-        return node in self._running()
-
-    def _running(self) -> list[NodeId]:
-        """Returns the nodes that have a process, and records why the others have ended."""
-        running = self._local.running
-        for node, reason in self._local.take_exits():
+    def _note_exits(self) -> None:
+        for node, reason in self.take_exits():
             self._ended[node] = f"down ({reason})"
-            self._paused.discard(node)
-        return [node for node in running if node not in self._ended]
 
     def _state(self, node: NodeId) -> str:
-        if node not in self._running():
+        if node not in self.running:
+            self._note_exits()
             return self._ended.get(node, "not started")
-        return "paused" if node in self._paused else "running"
+        return "paused" if node in self.paused else "running"
 
     def _require(self, node: NodeId, action: str, *states: str) -> None:
         if (state := self._state(node)) not in states:
             raise RuntimeError(f"cannot {action} node {node}: it is {state}")
 
-    def _check_started(self, nodes: Sequence[NodeId]) -> None:
-        for node in nodes:
-            if node not in self._running():
-                raise LocalClusterError(f"node {node} did not start: it is {self._state(node)}")
-
     # ------------------------------------------------------------------ links
 
-    async def cut_off(self, nodes: set[NodeId]) -> None:
-        for proxy in self._proxies.between(nodes, self.members.keys() - nodes):
+    def cut_off(self, nodes: set[NodeId]) -> None:
+        for proxy in self.proxies.between(nodes, set(self.nodes) - nodes):
             proxy.block()
         parts = (part for group in self._groups for part in (group & nodes, group - nodes))
         self._groups = [part for part in parts if part]
 
-    async def heal(self) -> None:
-        for proxy in self._proxies.all:
-            proxy.reset()
-        self._groups = [set(self.members)]
+    def heal(self) -> None:
+        super().heal()
+        self._groups = [set(self.nodes)]
 
     # ------------------------------------------------------------------ the leader
 
@@ -235,14 +186,11 @@ class Supervisor:
         What the nodes report is not enough: for a while after a fault, they name the old leader.
         """
         try:
-            async with asyncio.timeout(timeout_s):
-                while (leader := await self._agreed_leader()) is None:  # noqa: ASYNC110 - other processes
-                    await asyncio.sleep(_POLL_S)
+            return await poll(self._agreed_leader, timeout_s)
         except TimeoutError:
             raise LocalClusterError(
                 f"the nodes have not agreed on a leader within {timeout_s:g} s: {self._faults()}"
             ) from None
-        return leader
 
     async def _agreed_leader(self) -> NodeStatus | None:
         nodes = sorted(self._majority())
@@ -262,13 +210,13 @@ class Supervisor:
 
     def _majority(self) -> set[NodeId]:
         """Returns the nodes that work and reach each other, if they are a majority."""
-        working = set(self._running()) - self._paused
+        working = set(self.running) - set(self.paused)
         largest = max((group & working for group in self._groups), key=len)
-        return largest if 2 * len(largest) > len(self.members) else set()
+        return largest if 2 * len(largest) > len(self.nodes) else set()
 
     async def _status(self, node: NodeId) -> NodeStatus | None:
         try:
-            return await read_status(self.members[node].client, timeout_s=_STATUS_TIMEOUT_S)
+            return await read_status(self.servers[node - 1], timeout_s=_STATUS_TIMEOUT_S)
         except AccessRefusedError as error:
             raise LocalClusterError(
                 f"{error} The cluster is watched as the user `default`, without a password: leave "
@@ -279,25 +227,22 @@ class Supervisor:
 
     # ------------------------------------------------------------------ reports
 
-    async def describe(self, node: NodeId) -> str:
-        return self._describe(node)
-
-    async def log(self, node: NodeId) -> str:
+    def log(self, node: NodeId) -> str:
         """Returns what a node has logged since the last `reset`."""
         try:
-            with self._local.log_path(node).open("rb") as log:
+            with self.log_path(node).open("rb") as log:
                 log.seek(self._log_starts.get(node, 0))
                 return log.read().decode(errors="replace")
         except FileNotFoundError:  # it was never started
             return ""
 
-    def _describe(self, node: NodeId) -> str:
+    def describe(self, node: NodeId) -> str:
         (group,) = (group for group in self._groups if node in group)
-        others = ", ".join(map(str, sorted(self.members.keys() - group)))
+        others = ", ".join(map(str, sorted(set(self.nodes) - group)))
         return f"node {node} is {self._state(node)}{others and f' and cut off from {others}'}"
 
     def _faults(self) -> str:
-        return "; ".join(map(self._describe, self.members))
+        return "; ".join(map(self.describe, self.nodes))
 
 
 # ---------------------------------------------------------------------- cleaning

@@ -2,22 +2,20 @@
 
 import asyncio
 import contextlib
-import os
 import re
 import shutil
-import signal
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Self
 
 import msgspec
 
-from quorate.client.connection.ask import NoAnswerError, ask, leader_among
+from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import NodeId
-from quorate.testing.proxies import Proxies
+from quorate.testing.proxies import ProxiedCluster
 from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults, ReportedSpace
-from quorate.tools.local_cluster.cluster import QUORATE, LocalCluster
+from quorate.tools.local_cluster.cluster import QUORATE, poll
 
 MAX_RAFT_STATE = "256KiB"
 """Small, so that nodes take snapshots often, and need them after a restart."""
@@ -32,7 +30,6 @@ _REJOIN_EXIT_TIMEOUT_S = REJOIN_TIMEOUT_S + 20
 _STOP_TIMEOUT_S = 20.0
 _FULL_DISK_EXIT_TIMEOUT_S = 2.0
 _STATUS_TIMEOUT_S = 1.0
-_POLL_S = 0.05
 
 # The expected exit of a node after SIGTERM, and after a disk fault.
 _NORMAL_EXIT = "exit status 0: "
@@ -44,17 +41,13 @@ class NotRecoveredError(Exception):
 
 
 class ProcessUsage(msgspec.Struct, frozen=True):
-    """The largest amounts that a node's processes have used.
-
-    Attributes:
-        node: the node.
-        memory_bytes: resident memory.
-        open_files: open files, sockets included.
-    """
+    """The largest amounts that a node's processes have used."""
 
     node: NodeId
     memory_bytes: int
+    """Resident memory."""
     open_files: int
+    """Open files, sockets included."""
 
     @property
     def is_within_limits(self) -> bool:
@@ -73,95 +66,52 @@ class ProcessUsage(msgspec.Struct, frozen=True):
         return cls(node, int(memory[0]) * 1024, files) if memory else None
 
 
-class ClusterUnderTest:
-    """Nodes as real processes, with disks that can fail and proxies between them.
+class ClusterUnderTest(ProxiedCluster):
+    """Nodes as real processes, with disks that can fail and proxies between them."""
 
-    Args:
-        cluster: the nodes, which do not run yet.
-        proxies: the proxies between them.
-
-    Attributes:
-        errors: what no node should do, such as an unexpected exit.
-        usage: the largest usage of each node, measured before each kill and each stop.
-    """
-
-    def __init__(self, cluster: LocalCluster, proxies: Proxies) -> None:
-        self.cluster = cluster
-        self.proxies = proxies
+    def __init__(self, directory: Path, *, nodes: int, program: Sequence[str]) -> None:
+        options = ("--max-raft-state", MAX_RAFT_STATE)
+        super().__init__(directory, nodes=nodes, program=program, serve_options=options)
         self.errors: list[str] = []
+        """What no node should do, such as an unexpected exit."""
         self.usage: dict[NodeId, ProcessUsage] = {}
-        self._disks = {node: DiskControl(cluster.data_dir(node)) for node in self.nodes}
+        """The largest usage of each node, measured before each kill and each stop."""
+        self._disks = {node: DiskControl(self.data_dir(node)) for node in self.nodes}
         self._expected_exits: dict[NodeId, str] = {}
-        self._paused: set[NodeId] = set()
         self._without_data: set[NodeId] = set()
 
-    @classmethod
-    def create(cls, directory: Path, *, nodes: int, program: Sequence[str]) -> Self:
-        """Creates a new cluster without starting it."""
-        cluster = LocalCluster.create(
-            directory,
-            nodes=nodes,
-            serve_options=("--max-raft-state", MAX_RAFT_STATE),
-            program=(*program, str(directory / "proxies.json")),
-        )
-        return cls(cluster, Proxies(cluster.members))
-
-    async def start(self) -> None:
-        """Starts all nodes, and waits until they serve."""
-        table = await self.proxies.open()
-        table.save(self.cluster.directory / "proxies.json")
-        self.cluster.start()
-        await self.cluster.wait_until_serving(RECOVERY_TIMEOUT_S)
-
-    @property
-    def nodes(self) -> list[NodeId]:
-        return [member.id for member in self.cluster.members]
+    async def found(self) -> None:
+        """Starts proxies and nodes, and waits until they serve."""
+        await self.open_proxies()
+        self.start()
+        await self.wait_until_serving(RECOVERY_TIMEOUT_S)
 
     @property
     def nodes_without_data(self) -> list[NodeId]:
         """The nodes that have lost their data and have not rejoined yet."""
         return sorted(self._without_data)
 
-    async def leader(self) -> NodeId | None:
-        """Returns the leader, or None if no node reports one."""
-        status = leader_among(await self.cluster.statuses())
-        return None if status is None else NodeId(status.id)
-
     # ------------------------------------------------------------------ faults
 
-    def kill(self, nodes: Iterable[NodeId]) -> None:
-        """Kills nodes with SIGKILL, all at once."""
+    def kill(self, *nodes: NodeId) -> None:
+        """Measures and kills those of the nodes that run."""
         self.check_exits()
-        running = [node for node in nodes if node in self.cluster.running]
+        running = [node for node in nodes if node in self.running]
         for node in running:
             self._measure_usage(node)
-        self.cluster.kill(*running)
-        self._paused -= set(running)
-
-    def pause(self, node: NodeId) -> None:
-        """Sends SIGSTOP."""
-        if node in self.cluster.running:
-            os.kill(self.cluster.pid(node), signal.SIGSTOP)
-            self._paused.add(node)
-
-    def resume_all(self) -> None:
-        """Sends SIGCONT to all paused nodes."""
-        for node in self._paused:
-            if node in self.cluster.running:
-                os.kill(self.cluster.pid(node), signal.SIGCONT)
-        self._paused.clear()
+        super().kill(*running)
 
     async def stop_node(self, node: NodeId) -> None:
         """Sends SIGTERM, and waits for the exit."""
-        if node in self.cluster.running:
+        if node in self.running:
             self._measure_usage(node)
             self._expected_exits[node] = _NORMAL_EXIT
-            os.kill(self.cluster.pid(node), signal.SIGTERM)
+            self.begin_stop(node)
             if not await self.wait_for_exit(node, _STOP_TIMEOUT_S):
                 self.errors.append(
                     f"node {node} is still running {_STOP_TIMEOUT_S:g} s after SIGTERM"
                 )
-                self.kill([node])
+                self.kill(node)
             del self._expected_exits[node]
 
     def set_disk_faults(self, node: NodeId, faults: DiskFaults) -> None:
@@ -170,25 +120,20 @@ class ClusterUnderTest:
             self._expected_exits[node] = _DISK_FAULT_EXIT
 
     async def wait_for_exit(self, node: NodeId, timeout_s: float) -> bool:
-        """Waits until a node has ended by itself. Returns False after the timeout."""
-        try:
-            async with asyncio.timeout(timeout_s):
-                while node in self.cluster.running:  # noqa: ASYNC110 - another process
-                    await asyncio.sleep(_POLL_S)
-        except TimeoutError:
-            return False
-        self.check_exits()
-        return True
+        """Also records an exit that was not expected."""
+        if has_ended := await super().wait_for_exit(node, timeout_s):
+            self.check_exits()
+        return has_ended
 
     def delete_data(self, node: NodeId) -> None:
         """Kills a node and deletes its data."""
-        self.kill([node])
-        shutil.rmtree(self.cluster.data_dir(node))
+        self.kill(node)
+        shutil.rmtree(self.data_dir(node))
         self._without_data.add(node)
 
     async def transfer_leadership(self) -> bool:
         """Asks the leader to transfer its leadership. Returns whether it has agreed."""
-        leader = leader_among(await self.cluster.statuses())
+        leader = await self.leader()
         if leader is None:
             return False
         command = (b"QUORATE.MEMBER", b"TRANSFER")
@@ -198,7 +143,7 @@ class ClusterUnderTest:
         return False
 
     def _measure_usage(self, node: NodeId) -> None:
-        usage = ProcessUsage.read(node, self.cluster.pid(node))
+        usage = ProcessUsage.read(node, self.pid(node))
         if usage is not None:
             former = self.usage.get(node, usage)
             self.usage[node] = ProcessUsage(
@@ -209,15 +154,14 @@ class ClusterUnderTest:
 
     # ------------------------------------------------------------------ repairs
 
-    def start_node(self, node: NodeId) -> None:
-        """Starts a node if it is not running."""
+    def start_if_down(self, node: NodeId) -> None:
         self.check_exits()
-        if node not in self.cluster.running:
+        if node not in self.running:
             disk = self._disks[node]
             disk.clear_failure()
             if disk.faults == DiskFaults():
                 self._expected_exits.pop(node, None)
-            self.cluster.start_node(node, join=node in self._without_data)
+            self.start_node(node, join=node in self._without_data)
 
     async def recover_node(self, node: NodeId) -> None:
         """Starts a node if necessary, and waits until it is a voter and follows a leader.
@@ -227,7 +171,7 @@ class ClusterUnderTest:
         Raises:
             NotRecoveredError: it takes too long.
         """
-        self.start_node(node)
+        self.start_if_down(node)
         if node in self._without_data:
             await self._rejoin(node)
             self._without_data.discard(node)
@@ -255,19 +199,18 @@ class ClusterUnderTest:
         Raises:
             NotRecoveredError: a node takes too long.
         """
-        for proxy in self.proxies.all:
-            proxy.reset()
+        self.heal()
         for node in self.nodes:
             await self.repair_disk(node)
-        self.resume_all()
+        self.resume(*self.paused)
         for node in self.nodes:
-            self.start_node(node)
+            self.start_if_down(node)
         for node in self.nodes:
             await self.recover_node(node)
 
     def check_exits(self) -> None:
         """Records the nodes that have ended unexpectedly."""
-        for node_exit in self.cluster.take_exits():
+        for node_exit in self.take_exits():
             expected = self._expected_exits.get(node_exit.node)
             if expected is None or not re.match(expected, node_exit.reason):
                 self.errors.append(f"node {node_exit.node} has ended: {node_exit.reason}")
@@ -276,11 +219,15 @@ class ClusterUnderTest:
         self, node: NodeId, is_reached: Callable[[NodeStatus | None], bool]
     ) -> None:
         """Waits for a status, and starts the node again each time that it ends."""
+
+        async def check() -> bool:
+            if is_reached(await self.status(node)):
+                return True
+            self.start_if_down(node)
+            return False
+
         try:
-            async with asyncio.timeout(RECOVERY_TIMEOUT_S):
-                while not is_reached(await self._status(node)):
-                    self.start_node(node)
-                    await asyncio.sleep(_POLL_S)
+            await poll(check, RECOVERY_TIMEOUT_S)
         except TimeoutError as error:
             raise NotRecoveredError(
                 f"node {node} has not recovered within {RECOVERY_TIMEOUT_S:g} s"
@@ -299,8 +246,8 @@ class ClusterUnderTest:
                 return
 
     async def _run_rejoin_command(self, node: NodeId) -> None:
-        client = self.cluster.servers[self.nodes.index(node)]
-        others = [server for server in self.cluster.servers if server != client]
+        client = self.servers[self.nodes.index(node)]
+        others = [server for server in self.servers if server != client]
         command = [*QUORATE, "member", "rejoin", client, "--servers", ",".join(others)]
         process = await asyncio.create_subprocess_exec(
             *command,
@@ -322,9 +269,6 @@ class ClusterUnderTest:
             raise NotRecoveredError(error) from None
         if process.returncode != 0:
             raise NotRecoveredError(f"node {node} could not rejoin: {output.decode().strip()}")
-
-    async def _status(self, node: NodeId) -> NodeStatus | None:
-        return (await self.cluster.statuses())[self.nodes.index(node)]
 
 
 def _has_recovered(status: NodeStatus | None) -> bool:

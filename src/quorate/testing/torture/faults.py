@@ -92,6 +92,12 @@ class FaultInjector:
         fault.ended = monotonic_us()
 
 
+async def _leader_of(cluster: ClusterUnderTest, rng: random.Random) -> NodeId:
+    """Returns the leader, or any node while there is none."""
+    leader = await cluster.leader()
+    return rng.choice(cluster.nodes) if leader is None else NodeId(leader.id)
+
+
 def _names(nodes: Sequence[NodeId]) -> str:
     *first, last = sorted(nodes)
     if not first:
@@ -140,17 +146,17 @@ class MachineFaults:
         await self._kill(self._rng.sample(nodes, count), seconds, log)
 
     async def _kill_leader(self, seconds: float, log: Log) -> None:
-        await self._kill([await self._leader()], seconds, log)
+        await self._kill([await _leader_of(self._cluster, self._rng)], seconds, log)
 
     async def _kill_all(self, seconds: float, log: Log) -> None:
         await self._kill(self._cluster.nodes, seconds / 2, log)
 
     async def _kill(self, nodes: Sequence[NodeId], seconds: float, log: Log) -> None:
         log(f"kill -9 of {_names(nodes)}")
-        self._cluster.kill(nodes)
+        self._cluster.kill(*nodes)
         await asyncio.sleep(seconds)
         for node in nodes:
-            self._cluster.start_node(node)
+            self._cluster.start_if_down(node)
         for node in nodes:
             await self._cluster.recover_node(node)
 
@@ -158,13 +164,13 @@ class MachineFaults:
         await self._pause(self._any(), seconds, log)
 
     async def _pause_leader(self, seconds: float, log: Log) -> None:
-        await self._pause(await self._leader(), seconds, log)
+        await self._pause(await _leader_of(self._cluster, self._rng), seconds, log)
 
     async def _pause(self, node: NodeId, seconds: float, log: Log) -> None:
         log(f"SIGSTOP to node {node}")
         self._cluster.pause(node)
         await asyncio.sleep(seconds)
-        self._cluster.resume_all()
+        self._cluster.resume(node)
         await self._cluster.recover_node(node)
 
     async def _restart_one(self, seconds: float, log: Log) -> None:
@@ -197,8 +203,8 @@ class MachineFaults:
     async def _kill_during_rejoin(self, node: NodeId, log: Log) -> None:
         await asyncio.sleep(self._rng.uniform(*_KILL_DURING_REJOIN_S))
         log(f"kill -9 of node {node} while it rejoins, or soon after")
-        self._cluster.kill([node])
-        self._cluster.start_node(node)
+        self._cluster.kill(node)
+        self._cluster.start_if_down(node)
 
     async def _transfer_leadership(self, seconds: float, log: Log) -> None:
         log("leadership is transferred repeatedly")
@@ -257,7 +263,7 @@ class MachineFaults:
         self._cluster.set_disk_faults(node, faults)
         if await self._cluster.wait_for_exit(node, _DISK_FAULT_EXIT_TIMEOUT_S):
             log(f"node {node} has ended; it is restarted before its disk is repaired")
-            self._cluster.start_node(node)
+            self._cluster.start_if_down(node)
             await self._cluster.wait_for_exit(node, _DISK_FAULT_EXIT_TIMEOUT_S)
             await asyncio.sleep(seconds / 2)
         await self._cluster.repair_disk(node)
@@ -266,11 +272,10 @@ class MachineFaults:
     def _any(self) -> NodeId:
         return self._rng.choice(self._cluster.nodes)
 
-    async def _leader(self) -> NodeId:
-        return await self._cluster.leader() or self._any()
-
     async def _leader_or_any(self) -> NodeId:
-        return await self._leader() if self._rng.random() < 0.5 else self._any()
+        return (
+            await _leader_of(self._cluster, self._rng) if self._rng.random() < 0.5 else self._any()
+        )
 
 
 # ------------------------------------------------------------------ the network
@@ -305,7 +310,7 @@ class ProxyFaults:
         }
 
     async def _isolate_leader(self, seconds: float, log: Log) -> None:
-        await self._isolate(await self._cluster.leader() or self._any(), seconds, log)
+        await self._isolate(await _leader_of(self._cluster, self._rng), seconds, log)
 
     async def _isolate_one(self, seconds: float, log: Log) -> None:
         await self._isolate(self._any(), seconds, log)
@@ -356,7 +361,7 @@ class ProxyFaults:
         for proxy in self._proxies.all:
             proxy.delay_s = self._rng.uniform(0, delay_s)
         await asyncio.sleep(seconds)
-        self._reset(self._proxies.all)
+        self._cluster.heal()
 
     async def _slow_link(self, seconds: float, log: Log) -> None:
         node = self._any()
@@ -366,7 +371,7 @@ class ProxyFaults:
         for proxy in proxies:
             proxy.bytes_per_s = bytes_per_s
         await asyncio.sleep(seconds)
-        self._reset(proxies)
+        self._cluster.heal()
 
     async def _slow_network(self, seconds: float, log: Log) -> None:
         bytes_per_s = self._rng.uniform(*_SLOW_NETWORK_BYTES_PER_S)
@@ -374,12 +379,12 @@ class ProxyFaults:
         for proxy in self._proxies.all:
             proxy.bytes_per_s = bytes_per_s
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds), AsyncClerk(self._cluster.cluster.servers) as clerk:
+            async with asyncio.timeout(seconds), AsyncClerk(self._cluster.servers) as clerk:
                 while True:
                     value = self._rng.randbytes(_LARGE_VALUE_BYTES)
                     with contextlib.suppress(ClerkError):  # another fault may be in force
                         await clerk.put("large", value, timeout=seconds)
-        self._reset(self._proxies.all)
+        self._cluster.heal()
 
     async def _disconnect(self, seconds: float, log: Log) -> None:
         log("connections between nodes break repeatedly")
@@ -388,11 +393,6 @@ class ProxyFaults:
                 if self._rng.random() < 0.3:
                     proxy.disconnect()
             await asyncio.sleep(_FLAP_S)
-
-    @staticmethod
-    def _reset(proxies: Sequence[Proxy]) -> None:
-        for proxy in proxies:
-            proxy.reset()
 
     def _any(self) -> NodeId:
         return self._rng.choice(self._cluster.nodes)

@@ -3,7 +3,7 @@
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Self, TypeVar
 
 from quorate.client.connection.ask import NoAnswerError, ask
@@ -20,6 +20,7 @@ from quorate.testing.torture.faults import (
 )
 from quorate.testing.torture.history import FinalRead, HistoryRecorder, check_histories
 from quorate.testing.torture.report import TortureResult, TortureSettings, compute_statistics
+from quorate.tools.local_cluster.cluster import poll
 
 T = TypeVar("T")
 
@@ -73,13 +74,13 @@ class TortureRunner:
         self._settings = settings
         self._log_at = log
         self._created = monotonic_us()
-        self._cluster = ClusterUnderTest.create(
+        self._cluster = ClusterUnderTest(
             settings.directory, nodes=settings.nodes, program=settings.program
         )
         rng = random.Random(settings.seed)
         self._recorder = HistoryRecorder(random.Random(rng.random()))
         self._clients = ClientPool(
-            self._cluster.cluster.servers, self._recorder, random.Random(rng.random())
+            self._cluster.servers, self._recorder, random.Random(rng.random())
         )
         self._faults: list[InjectedFault] = []
         self._errors: list[str] = []
@@ -96,8 +97,8 @@ class TortureRunner:
         Raises:
             LocalClusterError: the nodes could not be started.
         """
-        with self._cluster.cluster:
-            await self._cluster.start()
+        with self._cluster:
+            await self._cluster.found()
             self._log(f"{self._settings.nodes} servers are running in {self._settings.directory}")
             try:
                 async with StallMonitor() as stalls:
@@ -175,23 +176,25 @@ class TortureRunner:
                 )
             await asyncio.sleep(_POLL_S)
 
-    async def _wait_until_converged(self) -> list[NodeStatus]:
-        """Waits until all nodes have applied the same log, and returns their statuses."""
+    async def _statuses_if_converged(self) -> list[NodeStatus] | None:
+        """Returns the statuses if all nodes vote and have applied the same log."""
+        size = self._settings.nodes
+        known = [status for status in await self._cluster.statuses() if status is not None]
+        states = {(status.last_applied, status.commit_index, status.leader) for status in known}
+        all_vote = all(
+            len(status.members) == size and all(member.votes for member in status.members)
+            for status in known
+        )
+        return known if len(known) == size and len(states) == 1 and all_vote else None
+
+    async def _read_final_values(self) -> list[FinalRead]:
+        """Reads all keys from each node, which answers from its own copy."""
         try:
-            async with asyncio.timeout(CONVERGENCE_TIMEOUT_S):
-                statuses = await self._cluster.cluster.statuses()
-                while not _have_converged(statuses):
-                    await asyncio.sleep(_POLL_S)
-                    statuses = await self._cluster.cluster.statuses()
+            statuses = await poll(self._statuses_if_converged, CONVERGENCE_TIMEOUT_S)
         except TimeoutError as error:
             raise NotRecoveredError(
                 f"the nodes have different states after {CONVERGENCE_TIMEOUT_S:g} s"
             ) from error
-        return [status for status in statuses if status is not None]
-
-    async def _read_final_values(self) -> list[FinalRead]:
-        """Reads all keys from each node, which answers from its own copy."""
-        statuses = await self._wait_until_converged()
         keys = [history.key for history in self._recorder.histories]
         reads = []
         for status in statuses:
@@ -212,13 +215,3 @@ class TortureRunner:
 
     def _log(self, message: str) -> None:
         self._log_at((monotonic_us() - self._created) / 1e6, message)
-
-
-def _have_converged(statuses: Sequence[NodeStatus | None]) -> bool:
-    known = [status for status in statuses if status is not None]
-    states = {(status.last_applied, status.commit_index, status.leader) for status in known}
-    all_vote = all(
-        len(status.members) == len(statuses) and all(member.votes for member in status.members)
-        for status in known
-    )
-    return len(known) == len(statuses) and len(states) == 1 and all_vote

@@ -1,4 +1,4 @@
-"""Starts, stops and watches the processes of a cluster on this machine.
+"""Starts, kills, pauses and waits for the processes of a cluster on this machine.
 
 For `quorate up`, the demo, tests and benchmarks. Each node is a `quorate serve` that ends with its
 parent: its standard input is a pipe, which the kernel closes however the parent ends. (Linux's
@@ -13,9 +13,9 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import NamedTuple, Self, TypeVar
 
 import msgspec
 
@@ -38,6 +38,8 @@ from quorate.tools.local_cluster.cluster_file import (
 )
 from quorate.tools.local_cluster.members import LocalNode
 
+ResultT = TypeVar("ResultT")
+
 # -P: modules in the working directory are not imported.
 QUORATE = (sys.executable, "-P", "-m", "quorate.cli")
 HTTP_PORT_DISTANCE = 2000
@@ -47,7 +49,7 @@ _LAST_SAFE_PORT = 32_767
 _STOP_TIMEOUT_S = 10.0
 _STATUS_TIMEOUT_S = 0.5
 _READ_TIMEOUT_S = 0.5
-_POLL_S = 0.05
+_POLL_S = 0.02
 _TAIL_BYTES = 4096
 _SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
 
@@ -88,6 +90,7 @@ class LocalCluster:
         self._program = tuple(program)
         self._serve_options = tuple(serve_options)
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
+        self._paused: set[NodeId] = set()
         self.tls_dir = directory / "tls"
         """The folder of a secure cluster, as `quorate cert cluster` makes it."""
         self.access = ANONYMOUS
@@ -112,16 +115,17 @@ class LocalCluster:
         Raises:
             LocalClusterError: the directory holds a cluster already, or cannot be written.
         """
-        if ClusterFile.load(directory) is not None:
-            raise LocalClusterError(f"{directory} holds a cluster already")
-        ports = free_ports(2 * nodes)
-        file = ClusterFile.of_ports(ports[:nodes], ports[nodes:])
-        file.save(directory)
+        file = ClusterFile.create(directory, nodes)
         return cls(directory, file, serve_options=serve_options, program=program, secure=secure)
 
     @property
     def cluster_id(self) -> str:
         return self._file.cluster_id
+
+    @property
+    def nodes(self) -> list[NodeId]:
+        """All members, running or not."""
+        return [member.id for member in self.members]
 
     @property
     def servers(self) -> list[str]:
@@ -130,8 +134,12 @@ class LocalCluster:
 
     @property
     def running(self) -> list[NodeId]:
-        """The nodes whose processes run."""
+        """The nodes that have a process, which may be paused."""
         return [node for node, process in self._processes.items() if process.poll() is None]
+
+    @property
+    def paused(self) -> list[NodeId]:
+        return [node for node in self.running if node in self._paused]
 
     def pid(self, node: NodeId) -> int:
         return self._processes[node].pid
@@ -170,6 +178,7 @@ class LocalCluster:
             LocalClusterError: its directory cannot be written.
         """
         assert node not in self.running
+        self._paused.discard(node)
         self._note_initialized()
         path = self.log_path(node)
         try:
@@ -201,9 +210,37 @@ class LocalCluster:
         for process in processes:
             _reap(process)
 
+    def pause(self, *nodes: NodeId) -> None:
+        """Freezes nodes (SIGSTOP), and waits until they stand still. Their sockets stay open."""
+        working = (set(nodes) & set(self.running)) - self._paused
+        self._paused |= working
+        processes = [self._processes[node] for node in working]
+        for process in processes:
+            os.kill(process.pid, signal.SIGSTOP)
+        for process in processes:
+            _, status = os.waitpid(process.pid, os.WUNTRACED)
+            if not os.WIFSTOPPED(status):  # it has just ended, and no later wait would learn how
+                process.returncode = os.waitstatus_to_exitcode(status)
+
+    def resume(self, *nodes: NodeId) -> None:
+        for node in set(nodes) & set(self.paused):
+            self._processes[node].send_signal(signal.SIGCONT)
+            self._paused.remove(node)
+
     def begin_stop(self, node: NodeId) -> None:
         """Tells a running node to stop; `take_exits` reports the end."""
         self._processes[node].terminate()
+
+    async def wait_for_exit(self, node: NodeId, timeout_s: float) -> bool:
+        """Returns whether the node's process has ended in time."""
+
+        async def has_ended() -> bool:
+            return node not in self.running
+
+        try:
+            return await poll(has_ended, timeout_s)
+        except TimeoutError:
+            return False
 
     def stop(self) -> None:
         """Stops all nodes, and kills those that still run after 10 s."""
@@ -243,6 +280,15 @@ class LocalCluster:
         """Returns the status of each member; None for those that cannot be reached."""
         return await ask_statuses(self.servers, timeout_s=_STATUS_TIMEOUT_S, access=self.access)
 
+    async def status(self, node: NodeId) -> NodeStatus | None:
+        server = self.servers[self.nodes.index(node)]
+        (status,) = await ask_statuses([server], timeout_s=_STATUS_TIMEOUT_S, access=self.access)
+        return status
+
+    async def leader(self) -> NodeStatus | None:
+        """Returns the status of the leader, if one answers now."""
+        return leader_among(await self.statuses())
+
     async def wait_until_serving(self, timeout_s: float = 120.0) -> NodeStatus:
         """Waits for the answer to a linearizable read; returns the leader's status.
 
@@ -252,11 +298,7 @@ class LocalCluster:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._read()
-                while True:
-                    leader = leader_among(await self.statuses())
-                    if leader is not None:
-                        return leader
-                    await asyncio.sleep(_POLL_S)
+                return await poll(self.leader, timeout_s)
         except TimeoutError as error:
             raise LocalClusterError(
                 f"the cluster does not serve after {timeout_s:g} s; its nodes' logs are in "
@@ -341,6 +383,14 @@ class LocalCluster:
         started = [member.id for member in self.members if self.log_path(member.id).exists()]
         lines = "; ".join(f"node {node}: {self._last_line(node)}" for node in started)
         return f"no node of the cluster runs any more. {lines}"
+
+
+async def poll(ask: Callable[[], Awaitable[ResultT | None]], timeout_s: float) -> ResultT:
+    """Repeats `ask` until its result is true, and returns that; or raises `TimeoutError`."""
+    async with asyncio.timeout(timeout_s):
+        while not (result := await ask()):  # noqa: ASYNC110 - other processes send no events
+            await asyncio.sleep(_POLL_S)
+    return result
 
 
 def _reap(process: subprocess.Popen[bytes]) -> None:

@@ -26,7 +26,7 @@ from quorate.raft.configuration import MAX_NODE_ID, NodeId
 from quorate.runtime.files.directories import make_ignored_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.files.text_files import TextError, read_text
-from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
 
 FILE_NAME = "cluster.json"
@@ -127,6 +127,16 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
                 raise ValueError(f"{member.id} is not the id of a node")
             parse_address(member.client)
             parse_address(member.peer)
+
+    @classmethod
+    def create(cls, directory: Path, nodes: int) -> Self:
+        """Saves and returns a new cluster on free ports, or raises `LocalClusterError`."""
+        if cls.load(directory) is not None:
+            raise LocalClusterError(f"{directory} holds a cluster already")
+        ports = free_ports(2 * nodes)
+        file = cls.of_ports(ports[:nodes], ports[nodes:])
+        file.save(directory)
+        return file
 
     @classmethod
     def of_ports(cls, client_ports: Sequence[int], peer_ports: Sequence[int]) -> Self:
