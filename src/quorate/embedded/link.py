@@ -21,6 +21,9 @@ from quorate.node.local.call import CallEnding, LocalCall
 from quorate.node.local.calls import LocalCalls
 from quorate.node.node import Node
 
+if TYPE_CHECKING:
+    from quorate.classes.machine import ClassMachine
+
 MAX_LEADER_EVENTS: Final = 64
 """How many changes of the leader wait for a callback that is still running."""
 
@@ -31,6 +34,9 @@ CHECKS_PER_LINE: Final = 15
 """While calls keep waiting, the line is repeated after this many checks."""
 
 _log = logging.getLogger("quorate")
+
+
+# ---------------------------------------------------------------------- callbacks
 
 
 @contextlib.contextmanager
@@ -81,8 +87,7 @@ class EventListener:
                     await result
 
 
-if TYPE_CHECKING:
-    from quorate.classes.machine import ClassMachine
+# ---------------------------------------------------------------------- the link
 
 
 class _Attached:
