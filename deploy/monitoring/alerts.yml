@@ -329,6 +329,14 @@ groups:
           summary: "{{ $labels.instance }}: the node has refused a client at --max-connections in the last 10 minutes."
           action: "Find with `CLIENT LIST` which program has many; if they are needed, raise --max-connections and the limit on open files."
 
+      - alert: QuorateCoreInterpreted
+        expr: quorate_finding{name="core-interpreted"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node listens beyond loopback, and its core is not compiled, so it is two to four times slower."
+          action: "In Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install --force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv; then restart the node, without QUORATE_COMPILE=0."
+
       - alert: QuorateArchiveFailing
         expr: quorate_finding{name="archive-failing"} == 1
         for: 2m

@@ -13,6 +13,10 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 from pathlib import Path
 
 COMPILE_VARIABLE = "QUORATE_COMPILE"
+HOW_TO_COMPILE = (
+    "in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
+    "--force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv"
+)
 
 _PACKAGE = Path(__file__).parent
 
@@ -41,10 +45,7 @@ def _source_finder(folder: str) -> FileFinder:
 def reason_not_to_load(binary: Path) -> str:
     """Returns why a library that setup.py builds must not run, and what to do; else nothing."""
     if not binary.exists():
-        return (
-            "in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
-            "--force-reinstall --no-deps .`, or `make compile` for the checkout's own .venv"
-        )
+        return HOW_TO_COMPILE
     if os.environ.get(COMPILE_VARIABLE) == "0":
         return f"{COMPILE_VARIABLE} is 0"
     if _is_outdated(binary.parent):
@@ -68,7 +69,7 @@ def _is_python_optimised() -> bool:
 
 
 def advice_on_speed() -> list[str]:
-    """Returns a line for each way in which this installation is slower than it could be."""
+    """Returns a line for each way in which this installation is slow, the worst first."""
     lines = []
     if not IS_COMPILED:
         lines.append(f"the core is interpreted, which is two to four times slower: {_REASON}")

@@ -12,7 +12,7 @@ from quorate.admin.upgrade import Release, judge
 from quorate.protocol.status import FindingStatus, LinkStatus, SnapshotProgress
 from quorate.wire.announcement import LEVELS, Levels
 
-RELEASE = Release("0.1.0", Levels(1, 6))
+RELEASE = Release("0.1.0", Levels(1, 6), "compiled")
 SNAPSHOT = SnapshotProgress(90, 0, 1000, to=3)
 
 
@@ -67,7 +67,7 @@ def test_steps_under_steady_writes(latest_levels, level, step, node):
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
 
 
-DRAFT = Release("0.1.0", Levels(1, 7, draft=2))
+DRAFT = Release("0.1.0", Levels(1, 7, draft=2), "compiled")
 
 
 def with_drafts(offered, *, level, drafts=(2, 2, 2)):
@@ -93,7 +93,7 @@ def test_a_draft_is_no_step(offered, drafts, level, step, node):
 
 
 def test_a_draft_is_earlier_than_the_release_of_its_level():
-    release = Release("0.1.0", Levels(1, 7))
+    release = Release("0.1.0", Levels(1, 7), "compiled")
     verdict = with_drafts((7, 6, 7), level=6, drafts=(0, 2, 0)).judge(release=release)
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, "restart", 2)
     verdict = with_drafts((7, 7, 7), level=7).judge(release=release)
@@ -112,7 +112,7 @@ def test_versions_of_one_level_are_compared_as_numbers():
     cluster = Cluster((6, 6, 6), level=6)
     for node, version in enumerate(["0.10.0", "0.10.0", "0.9.1"], start=1):
         cluster.change(node, version=version)
-    verdict = cluster.judge(release=Release("0.10.0", RELEASE.levels))
+    verdict = cluster.judge(release=Release("0.10.0", RELEASE.levels, "compiled"))
     assert [member.release for member in verdict.members] == ["this", "this", "earlier"]
     assert (verdict.is_safe, verdict.node) == (True, 3)
 
@@ -245,7 +245,7 @@ def test_small_clusters_are_told_about_the_pause(voters):
 @pytest.mark.parametrize("node", [None, 2])
 @pytest.mark.parametrize("levels", [Levels(1, 2), Levels(4, 9)])
 def test_a_release_that_cannot_open_the_data(node, levels):
-    verdict = Cluster((3, 3, 3), level=3).judge(node, Release("0.1.0", levels))
+    verdict = Cluster((3, 3, 3), level=3).judge(node, Release("0.1.0", levels, "compiled"))
     assert (verdict.is_safe, verdict.step) == (False, "other-release")
     assert "cannot open the data of a cluster of level 3" in verdict.obstacles[0]
 
@@ -283,11 +283,22 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
     leader.writes_are_stalled = True
     surveys = [write_and_survey() for _ in range(7)]
     assert client.take_replies() == [b"OK"] * 8
-    verdict = judge(*surveys[:2], Release("1.2.3", LEVELS), follower.id)
+    verdict = judge(*surveys[:2], Release("1.2.3", LEVELS, "compiled"), follower.id)
     assert verdict.obstacles == [f"node {leader.id} is waiting for its disk"]
-    (obstacle,) = judge(*surveys[-2:], Release("1.2.3", LEVELS), follower.id).obstacles
+    (obstacle,) = judge(*surveys[-2:], Release("1.2.3", LEVELS, "compiled"), follower.id).obstacles
     assert obstacle.startswith(f"critical: node {leader.id}: its disk has not synced")
 
     nodes.crash(follower)
     write_and_survey()
     assert client.take_replies() == []
+
+
+@pytest.mark.parametrize("old", ["compiled", "interpreted"])
+@pytest.mark.parametrize("new", ["compiled", "interpreted"])
+def test_only_the_loss_of_a_compiled_core_is_warned_of(old, new):
+    cluster, release = Cluster(), RELEASE._replace(build=new)
+    cluster.change(2, build=old)
+    verdict = cluster.judge(release=release)
+    assert (verdict.is_safe, verdict.node) == (True, 2)
+    assert len(verdict.warnings) == ((old, new) == ("compiled", "interpreted"))
+    assert cluster.judge(3, release).warnings == []

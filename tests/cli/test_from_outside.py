@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from tests.integration.findings.observer import lines_of
 from tests.support.eventually import eventually
 from tests.support.soak import first_in_ci
 
@@ -28,7 +29,7 @@ def explain(network, *options):
 def test_the_leader_is_out_of_reach(network):
     explained = explain(network)
     assert (explained.returncode, explained.stderr) == (0, "")
-    first, *others = explained.stdout.splitlines()
+    first, *others = lines_of(explained)
     assert first.startswith("node 2 leads term ")
     for host, line in zip(network.hosts[1:-1], others, strict=True):
         assert line.startswith(f"this machine cannot reach node {host.number}: {host.client} d")

@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from tests.integration.findings.observer import Observer
+from tests.integration.findings.observer import Observer, lines_of
 from tests.support.eventually import eventually
 from tests.support.soak import first_in_ci
 
@@ -84,7 +84,7 @@ def test_ipv6_addresses(new_network):
     assert operator.quorate("put", servers, "k", "v").stdout == "OK\n"
     assert operator.quorate("member", "transfer", "2", servers).stdout.startswith("node 2 leads")
     explained = operator.quorate("explain", servers)
-    assert (explained.returncode, explained.stdout.count("\n")) == (0, 1), explained
+    assert (explained.returncode, len(lines_of(explained))) == (0, 1), explained
 
 
 def test_a_name_that_means_loopback(new_network):

@@ -5,6 +5,7 @@ import sys
 import time
 
 import pytest
+from tests.integration.findings.observer import lines_of
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
 from tests.support.networks import CLIENT_PORT, PEER_PORT
@@ -120,7 +121,7 @@ def test_a_machine_with_a_new_address(new_cluster, count):
         "the node that has moved serves, and no key is there",
     )
     eventually(
-        lambda: one.quorate("explain", here(one)).stdout.count("\n") == 1,
+        lambda: len(lines_of(one.quorate("explain", here(one)))) == 1,
         "nothing is wrong with the cluster",
     )
     assert all(node.poll() is None for node in cluster.nodes)

@@ -17,6 +17,7 @@ import msgspec
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey, best_informed, is_status_of
 from quorate.client.connection.ask import leader_among
+from quorate.compilation import HOW_TO_COMPILE
 from quorate.node.findings.catalogue import SharedFinding, findings_of, summarize
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 from quorate.wire.announcement import Levels, describe_rules
@@ -30,6 +31,7 @@ class Release(NamedTuple):
 
     version: str
     levels: Levels
+    build: str
 
 
 class MemberReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,6 +63,8 @@ class UpgradeVerdict(msgspec.Struct, frozen=True, kw_only=True):
     """Why the step is not safe."""
     notes: list[str]
     """What to know before the step."""
+    warnings: list[str]
+    """What the step would make worse, although it is safe."""
     findings: list[str]
     """What else is wrong, but does not block the step."""
     level: int | None
@@ -116,6 +120,7 @@ def judge(
         node=node,
         obstacles=found,
         notes=notes,
+        warnings=_slower_builds(states, node, release),
         findings=others,
         level=level,
         members=members,
@@ -207,6 +212,16 @@ def _notes_on_restart(members: Sequence[MemberReport], node: int) -> list[str]:
     if voters[node].role == "leader":
         return [f"Node {node} leads: stop it with SIGTERM, so that it hands its leadership over."]
     return []
+
+
+def _slower_builds(states: Sequence[_MemberState], node: int | None, release: Release) -> list[str]:
+    """Warns if this program would replace the compiled core of the node that is restarted."""
+    return [
+        f"node {node} is compiled, and this installation is interpreted, which is two to four "
+        f"times slower. Before you start the node with it: {HOW_TO_COMPILE}"
+        for member, status, _ in states
+        if member.id == node and status and status.build == "compiled" != release.build
+    ]
 
 
 def _unconfirmed(states: Sequence[_MemberState], seen: Survey, level: int) -> list[str]:

@@ -12,6 +12,7 @@ from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 from quorate.kv.lua.self_check import check_lua
 from quorate.node.findings.cluster import is_hidden_from_peers, unreachable_reason
+from quorate.node.findings.limits import should_be_compiled
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.service import TABLE
 from quorate.protocol.status import NodeInfo, NodeStatus
@@ -103,7 +104,10 @@ class _Server:
                 memory.source,
                 MemoryPlan(memory.size).max_memory // MIB,
             )
-        for line in advice_on_speed():
+        slow = advice_on_speed()
+        if should_be_compiled(info):
+            log.warning(slow.pop(0))
+        for line in slow:
             log.info(line)
         if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node has just given its reason
             log.info("scripts run without their C, and so more slowly: %s", REASON_FOR_NO_NATIVE)

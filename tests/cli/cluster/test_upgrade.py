@@ -1,10 +1,12 @@
-"""`quorate upgrade` with real nodes. `test_upgrade_verdict.py` has the rules."""
+"""`quorate upgrade` with real nodes. `tests/admin/test_upgrade.py` has the rules."""
 
 import asyncio
 import json
+import os
 import subprocess
 
 import pytest
+from tests.cli.fake_servers import fake_servers, member, status
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, Lines, error_of
 
@@ -49,3 +51,21 @@ def test_it_waits_for_the_node_that_was_restarted(quorate, cluster, servers):
         cluster.start_node(down)
         assert f"Safe: node {other} can be stopped now.\n" in waiting.stdout.read()
         assert waiting.wait(HANG_S) == 0
+
+
+@pytest.mark.long
+async def test_it_warns_before_a_compiled_node_is_replaced():
+    async with fake_servers(1) as (node,):
+        own = member(1, node.address)
+        node.statuses = [status(1, node.address, own, role="leader", leader=1, build="compiled")]
+        ended = await asyncio.to_thread(
+            subprocess.run,
+            [*QUORATE, "upgrade", "--check", WAIT, f"--servers={node.address}"],
+            env={**os.environ, "QUORATE_COMPILE": "0"},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+    assert "Safe: node 1 can be stopped now." in ended.stdout
+    assert "quorate: warning: node 1 is compiled, and this installation is interp" in ended.stderr
+    assert "`QUORATE_COMPILE=1 pip install " in ended.stderr

@@ -6,6 +6,14 @@ import sys
 
 from tests.support.eventually import HANG_S, eventually
 
+from quorate.compilation import IS_COMPILED
+
+
+def lines_of(explained):
+    """The lines of `explain`, without the finding of every interpreted node in a network."""
+    lines = explained.stdout.splitlines()
+    return [line for line in lines if IS_COMPILED or not line.endswith("[core-interpreted]")]
+
 
 class Observer:
     """Watches one node.

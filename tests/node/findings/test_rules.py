@@ -162,3 +162,18 @@ def test_advice_fits_an_embedded_node():
     assert "settings.raft.election_timeout_us" in actions["follower-slow"]
     assert actions["follower-silent"].endswith("needs nodes that were started with admin=)")
     assert set(EMBEDDED_ACTIONS) <= {finding.name for finding in FINDINGS}
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_found"),
+    [
+        ({}, False),
+        ({"client_sockets": ("127.0.0.1:1",), "peer_sockets": ("[::1]:2",)}, False),
+        ({"client_sockets": ("127.0.0.1:1", "192.0.2.1:1")}, True),
+        ({"peer_sockets": ("[::]:2",)}, True),
+        ({"peer_sockets": ("[::]:2",), "build": "compiled"}, False),
+        ({"peer_sockets": ("[::]:2",), "findings": None}, False),
+    ],
+)
+def test_an_interpreted_core_counts_only_beyond_loopback(changes, is_found):
+    assert ("core-interpreted" in lasting(replace(leader_status(1), **changes))) == is_found

@@ -23,6 +23,7 @@ from quorate.cli.common.cluster_options import cluster_options
 from quorate.cli.common.parameters import NodeNumber, Seconds, answer_timeout_option
 from quorate.cli.common.terminal import Row, print_plain_table, print_rich_table
 from quorate.client.connection.access import Access
+from quorate.compilation import BUILD
 from quorate.wire.announcement import LEVELS
 
 _CATCH_UP_S = 2.0
@@ -78,13 +79,15 @@ def upgrade(
     member raise-level`. It changes nothing. The exit status is 0 only if the step is safe now, or
     nothing is left to do.
     """
-    release = Release(version("quorate"), LEVELS)
+    release = Release(version("quorate"), LEVELS, BUILD)
     take_survey = partial(survey, servers, timeout_s=timeout, access=access)
     verdict = asyncio.run(_wait_until_safe(take_survey, release, node, wait))
     if as_json:
         click.echo(msgspec.json.format(msgspec.json.encode(verdict)))
     else:
         _print(verdict, release)
+    for warning in verdict.warnings:
+        click.echo(f"quorate: warning: {warning}", err=True)
     if not verdict.is_safe:
         after = f" after {wait:g} s" if wait and verdict.step != "other-release" else ""
         raise CommandFailure(f"not safe{after}: {verdict.obstacles[0]}")

@@ -1,12 +1,14 @@
-"""Findings about memory and the other limits."""
+"""Findings about memory, the other limits, and a build that limits the speed."""
 
 from collections.abc import Iterator
 
+from quorate.compilation import HOW_TO_COMPILE
 from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
+from quorate.protocol.addresses import is_loopback
 from quorate.protocol.levels import Since
-from quorate.protocol.status import NodeStatus
+from quorate.protocol.status import NodeInfo, NodeStatus
 from quorate.wire.resp_limits import MIB
 
 LIMITS = FindingFamily()
@@ -127,6 +129,25 @@ def _script_overrun(status: NodeStatus) -> Iterator[Occurrence]:
 def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     if count := status.refused_connections:
         yield Occurrence(f"it has refused {_count(count, 'connection')} at --max-connections")
+
+
+@LIMITS.finding(
+    "core-interpreted",
+    "warning",
+    cause="the node listens beyond loopback, and its core is not compiled, so it is two to four "
+    "times slower",
+    action=f"{HOW_TO_COMPILE}; then restart the node, without QUORATE_COMPILE=0",
+)
+def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
+    # A release without findings has other ways to compile, or none.
+    if status.findings is not None and should_be_compiled(status):
+        yield Occurrence("its core is interpreted, which is two to four times slower")
+
+
+def should_be_compiled(node: NodeInfo | NodeStatus) -> bool:
+    """Whether a node is interpreted, and listens beyond loopback: it is more than a first look."""
+    sockets = (*node.client_sockets, *node.peer_sockets)
+    return node.build == "interpreted" and not all(map(is_loopback, sockets))
 
 
 def _count(number: int, noun: str) -> str:
