@@ -5,6 +5,7 @@ import pytest
 from tests.cli import fake_servers
 
 from quorate.admin.explanation import explanation
+from quorate.admin.survey import NoStatus
 from quorate.node.findings.tracker import FindingTracker
 from quorate.protocol.status import DiskStatus, LinkStatus
 
@@ -401,7 +402,9 @@ def test_only_a_learner_answers():
 
 
 def test_nodes_out_of_reach_from_here():
-    errors = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
+    errors = {
+        "127.0.0.1:7001": NoStatus("127.0.0.1:7001 did not answer within 2 s", is_silent=True)
+    }
     lines, serves = explanation([status(2, leader=1)], errors)
     assert serves is True
     assert lines == [
@@ -487,7 +490,9 @@ def test_a_node_that_sheds_its_clients_is_named_before_it_has_a_finding():
 
 def test_voters_that_hang_are_named_when_there_is_no_leader():
     """Their connections stay open, so the only advice was to try again in a second."""
-    errors = {"127.0.0.1:7001": "127.0.0.1:7001 did not answer within 2 s"}
+    errors = {
+        "127.0.0.1:7001": NoStatus("127.0.0.1:7001 did not answer within 2 s", is_silent=True)
+    }
     lines, serves = explanation([status(2, links=(*LINK_TO_1, *CUT))], errors)
     assert not serves
     (line,) = (line for line in lines if "hangs" in line)
@@ -496,5 +501,5 @@ def test_voters_that_hang_are_named_when_there_is_no_leader():
 
 def test_a_refused_connection_is_no_sign_of_a_disk_that_hangs():
     for cause, hangs in (("Connection refused", False), ("timed out", True)):
-        lines, _ = explanation([], {"a:1": f"a:1 did not answer: {cause}"})
+        lines, _ = explanation([], {"a:1": NoStatus.from_relay(f"a:1 did not answer: {cause}")})
         assert ("a disk that hangs" in lines[-1]) is hangs

@@ -43,7 +43,7 @@ async def test_unreachable_addresses_are_refused(command, address, reason):
         )
         assert (ended.returncode, ended.stdout) == (ExitStatus.NOT_EXECUTED, b"")
         assert error_of(ended).startswith(reason)
-        assert leader.orders == []
+        assert leader.requests == []
 
 
 @stepped

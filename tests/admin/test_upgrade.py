@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND
 from tests.node.cluster import Cluster as Nodes
 
 from quorate.admin.errors import CommandFailure
-from quorate.admin.survey import Survey
+from quorate.admin.survey import NoStatus, Survey
 from quorate.admin.upgrade import Release, judge
 from quorate.protocol.status import FindingStatus, LinkStatus, SnapshotProgress
 from quorate.wire.announcement import LEVELS, Levels
@@ -47,7 +47,7 @@ class Cluster:
     def judge(self, node=None, release=RELEASE):
         members = tuple(self.members.values())
         statuses = [replace(status, members=members) for status in self.statuses.values()]
-        down = {m.client_address: "refused" for m in members if m.id not in self.statuses}
+        down = {m.client_address: NoStatus("refused") for m in members if m.id not in self.statuses}
         return judge(Survey([self.earlier_leader], {}), Survey(statuses, down), release, node)
 
 

@@ -73,14 +73,14 @@ class FakeServer:
         statuses: its answers to `QUORATE.STATUS`, one after the other; it repeats the last one. For
             None it closes the connection. If the list is empty, it hangs.
         reply: its answer to all other commands, in RESP; if empty, it hangs.
-        orders: all other commands that it got, in RESP.
+        requests: all other commands that it got, in RESP.
     """
 
     def __init__(self):
         self.address = ""
         self.statuses = []
         self.reply = b"+OK\r\n"
-        self.orders = []
+        self.requests = []
         self._server = None
 
     async def start(self):
@@ -96,7 +96,7 @@ class FakeServer:
         with contextlib.closing(writer), contextlib.suppress(ConnectionError):
             while data := await reader.read(4096):
                 if data != _STATUS_COMMAND:
-                    self.orders.append(data)
+                    self.requests.append(data)
                     writer.write(self.reply)
                 elif self.statuses:
                     status = self.statuses.pop(0) if len(self.statuses) > 1 else self.statuses[0]

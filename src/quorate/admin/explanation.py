@@ -7,7 +7,7 @@ no leader, which nodes are not members, and which cannot be reached from here.
 from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 
-from quorate.admin.survey import best_informed, is_status_of
+from quorate.admin.survey import NoStatus, best_informed, has_majority, is_status_of
 from quorate.client.connection.ask import leader_among
 from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.findings.cluster import is_connection_refused, member_subject
@@ -19,11 +19,11 @@ _RECOVERY_ADVICE = (
     "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
     "data of one survivor"
 )
-_NO_ERRORS: Mapping[str, str] = MappingProxyType({})
+_NO_ERRORS: Mapping[str, NoStatus] = MappingProxyType({})
 
 
 def explanation(
-    statuses: Sequence[NodeStatus], errors: Mapping[str, str] = _NO_ERRORS
+    statuses: Sequence[NodeStatus], errors: Mapping[str, NoStatus] = _NO_ERRORS
 ) -> tuple[list[str], bool]:
     """Returns the lines to print, and whether the cluster serves.
 
@@ -31,13 +31,12 @@ def explanation(
     nodes report about each other counts for more than what this machine can reach.
 
     Args:
-        statuses: the statuses of the nodes that have answered.
-        errors: why the other nodes have not answered, by their client addresses.
+        errors: why nodes have not answered, by their client addresses.
     """
     if not statuses:
         text = "none of these nodes answers: start them, check the network, or correct --servers"
-        lines = [text, *(f"  {error}" for error in errors.values())]
-        if any("did not answer" in e and not is_connection_refused(e) for e in errors.values()):
+        lines = [text, *(f"  {error.text}" for error in errors.values())]
+        if any(error.is_silent and not error.is_port_closed for error in errors.values()):
             lines.append("a node that runs and does not answer may wait for a disk that hangs")
         return lines, False
     leader = leader_among(statuses)
@@ -59,7 +58,7 @@ def explanation(
         lines = [f"{leads}, according to node {follower.id}", *(each.line for each in found)]
         running = {follower.leader, *(link.to for link in follower.links if link.is_up)}
         serves = True
-    elif leader is not None and _has_majority(leader):
+    elif leader is not None and has_majority(leader):
         lines = [f"node {leader.id} leads term {leader.term}", *(each.line for each in found)]
         lines += [*_running_but_silent(leader, answering), *_activities(leader)]
         running = {leader.id, *(member.id for member in leader.members if member.is_in_touch)}
@@ -123,22 +122,16 @@ def _follower_of_unreachable_leader(
 
 
 def _unreachable_from_here(
-    newest: NodeStatus, errors: Mapping[str, str], running: Collection[int | None]
+    newest: NodeStatus, errors: Mapping[str, NoStatus], running: Collection[int | None]
 ) -> list[str]:
     return [
-        f"this machine cannot reach node {member.id}: {errors[member.client_address]}"
+        f"this machine cannot reach node {member.id}: {errors[member.client_address].text}"
         for member in newest.members
         if member.client_address in errors and member.id in running
     ]
 
 
 # --------------------------------------------------------------------- with a leader
-
-
-def _has_majority(leader: NodeStatus) -> bool:
-    voters = [member for member in leader.members if member.votes]
-    in_touch = [member for member in voters if member.id == leader.id or member.is_in_touch]
-    return len(in_touch) > len(voters) // 2
 
 
 def _running_but_silent(leader: NodeStatus, answering: Collection[int]) -> list[str]:
@@ -179,7 +172,7 @@ def _describe_outage(
     members: Sequence[NodeStatus],
     non_members: Sequence[NodeStatus],
     leader: NodeStatus | None,
-    errors: Mapping[str, str],
+    errors: Mapping[str, NoStatus],
 ) -> list[str]:
     voters = {member.id: member for member in newest.members if member.votes}
     answering = {status.id: status for status in members if status.id in voters}
@@ -189,10 +182,10 @@ def _describe_outage(
     running = {link.to for status in members for link in status.links if link.is_up} & voters.keys()
     running -= answering.keys() | wiped.keys()
     other_lines += [
-        f"node {node} is connected to other nodes, but does not answer this machine ({error}): "
-        "see in its log whether its process or its disk hangs"
+        f"node {node} is connected to other nodes, but does not answer this machine "
+        f"({error.text}): see in its log whether its process or its disk hangs"
         for node in sorted(running)
-        if "did not answer" in (error := errors.get(voters[node].client_address, ""))
+        if (error := errors.get(voters[node].client_address)) and error.is_silent
     ]
     silent = [m for m in voters.values() if m.id not in {*answering, *wiped, *running}]
     needed = len(voters) // 2 + 1
@@ -274,15 +267,17 @@ def _reachable_from(status: NodeStatus, voters: Collection[int]) -> set[int]:
 
 
 def _is_cut_off(
-    member: MemberStatus, members: Sequence[NodeStatus], errors: Mapping[str, str]
+    member: MemberStatus, members: Sequence[NodeStatus], errors: Mapping[str, NoStatus]
 ) -> bool:
     """Whether nothing at all answers at a member's addresses, as when the network is cut.
 
     If its machine runs and only the node does not, connections are refused.
     """
-    reasons = [link.trouble for status in members for link in status.links if link.to == member.id]
-    reasons.append(errors.get(member.client_address, ""))
-    return any(reasons) and not any(map(is_connection_refused, reasons))
+    links = [link for status in members for link in status.links if link.to == member.id]
+    closed = [is_connection_refused(link.trouble) for link in links if not link.is_up]
+    if member.client_address in errors:
+        closed.append(errors[member.client_address].is_port_closed)
+    return bool(closed) and not any(closed)
 
 
 def _describe_non_member(status: NodeStatus, newest: NodeStatus) -> str:

@@ -15,6 +15,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import check_new_node
 from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
+from quorate.admin.survey import has_majority
 from quorate.node.monitoring.serving_state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
@@ -143,7 +144,7 @@ def _why_needed(cluster: NodeStatus, node: int) -> str:
     if not others:
         return f"node {node} is the only voter, so there is no other data: restore a backup"
     silent = [str(each.id) for each in others if each.id != cluster.id and not each.is_in_touch]
-    if 2 * len(silent) >= len(others):
+    if not has_majority(cluster, without=node):
         return (
             f"the cluster cannot do without node {node} while voter {', '.join(silent)} does not "
             "answer: bring that back first. If it is lost, see `quorate recover --help`"

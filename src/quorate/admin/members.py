@@ -18,6 +18,7 @@ from quorate.admin.requests import (
     transfer_from,
     transfer_to,
 )
+from quorate.admin.survey import has_majority
 from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
 from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.status import NodeStatus
@@ -60,7 +61,7 @@ async def remove_member(leader: LeaderClient, node: int, *, force: bool) -> None
             f"there is no member {node}: see `quorate member list`", ExitStatus.NOT_EXECUTED
         )
     if not force:
-        await _wait_for_restarts(leader, lambda status: _has_majority_without(status, node))
+        await _wait_for_restarts(leader, lambda status: has_majority(status, without=node))
     await carry_out(removal(meant, force=force), leader)
 
 
@@ -112,12 +113,6 @@ def _can_transfer(status: NodeStatus, node: int | None) -> bool:
     others = [member for member in status.members if member.votes and member.id != status.id]
     candidates = [member for member in others if node in {None, member.id}]
     return not candidates or any(member.is_in_touch for member in candidates)
-
-
-def _has_majority_without(status: NodeStatus, node: int) -> bool:
-    others = [member for member in status.members if member.votes and member.id != node]
-    in_touch = [member for member in others if member.is_in_touch or member.id == status.id]
-    return len(in_touch) > len(others) // 2
 
 
 async def _check_is_stopped(leader: LeaderClient, new: NodeStatus) -> None:

@@ -24,6 +24,7 @@ from quorate.client.connection.ask import (
 )
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
+from quorate.runtime.net.connecting import is_port_closed
 from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
 
 _FOUNDED_TWICE = (
@@ -34,12 +35,33 @@ _ANSWER_TIMEOUT_S = 0.5
 """A node that hangs delays the command by this much."""
 
 
+class NoStatus(NamedTuple):
+    """Why a node has not given its status."""
+
+    text: str
+    is_silent: bool = False
+    """Whether nothing came from it, as opposed to a refusal or the reply of another program."""
+    is_port_closed: bool = False
+    """Whether its machine has answered that no process listens."""
+
+    @classmethod
+    def from_error(cls, error: NoAnswerError) -> "NoStatus":
+        cause = error.__cause__
+        is_silent = isinstance(cause, OSError) and not isinstance(error, AccessRefusedError)
+        return cls(str(error), is_silent, is_port_closed(cause))
+
+    @classmethod
+    def from_relay(cls, text: str) -> "NoStatus":
+        """Reads an error reply of `QUORATE.ASK`, which has one code for all causes."""
+        return cls(text, "did not answer" in text, "Connection refused" in text)
+
+
 class Survey(NamedTuple):
     """The status of a cluster's nodes."""
 
     statuses: list[NodeStatus]
     """Of the nodes that have answered, by id."""
-    errors: dict[str, str]
+    errors: dict[str, NoStatus]
     """Why this machine cannot reach the other nodes, by their addresses."""
 
 
@@ -51,7 +73,7 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
     """
     found: dict[str, NodeStatus] = {}
     reachable: list[str] = []
-    errors: dict[str, str] = {}
+    errors: dict[str, NoStatus] = {}
     asked: set[str] = set()
     to_ask = set(servers)
     cluster: ClusterIdentity | None = None
@@ -63,7 +85,7 @@ async def survey(servers: Sequence[str], *, timeout_s: float, access: Access) ->
         cluster = cluster or common_cluster(statuses_in(answers))
         for server, answer in zip(in_order, answers, strict=True):
             if isinstance(answer, NoAnswerError):
-                errors[server] = str(answer)
+                errors[server] = NoStatus.from_error(answer)
             elif only_cluster(cluster, [answer]):
                 reachable.append(server)
                 found[answer.data_id] = answer
@@ -83,6 +105,13 @@ def best_informed(statuses: Sequence[NodeStatus]) -> NodeStatus:
     # joined yet have index 0.
     newest = max(statuses, key=lambda status: (bool(status.members), status.configuration_index))
     return leader_among(statuses) or newest
+
+
+def has_majority(leader: NodeStatus, *, without: int | None = None) -> bool:
+    """Whether most voters are in touch with the leader, or would be after a removal."""
+    voters = [member for member in leader.members if member.votes and member.id != without]
+    in_touch = [member for member in voters if member.id == leader.id or member.is_in_touch]
+    return len(in_touch) > len(voters) // 2
 
 
 def is_status_of(member: MemberStatus, status: NodeStatus) -> bool:

@@ -342,8 +342,8 @@ def _describe_problem(state: _MemberState, seen: Survey) -> str:
     if reason is None:
         return f"{text}: {_EXPLAIN}"
     return (
-        f"{text} ({reason}): start it, or check the network; if it is lost for ever, run `quorate "
-        f"member remove {member.id}`"
+        f"{text} ({reason.text}): start it, or check the network; if it is lost for ever, run "
+        f"`quorate member remove {member.id}`"
     )
 
 

@@ -15,6 +15,7 @@ from quorate.runtime.net.connecting import (
     alternate_families,
     connect,
     connect_blocking,
+    is_port_closed,
 )
 from quorate.runtime.net.resolver import HostAddress
 
@@ -101,8 +102,10 @@ def test_each_address_has_its_error(connected, host_at, port):
         connected(Address(host_at(REFUSING), port))
     with pytest.raises(TimeoutError, match="no answer in time"):
         connected(Address(host_at(SILENT, ALSO_SILENT), port), timeout_s=0.1)
-    with pytest.raises(OSError, match=f"{REFUSING}: Connection refused, {SILENT}: no answer in"):
+    both = f"{REFUSING}: Connection refused, {SILENT}: no answer in"
+    with pytest.raises(OSError, match=both) as raised:
         connected(Address(host_at(REFUSING, SILENT), port), timeout_s=0.1)
+    assert is_port_closed(raised.value)
 
 
 def test_address_families_alternate():

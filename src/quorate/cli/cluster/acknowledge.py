@@ -30,7 +30,7 @@ async def _acknowledge(
     finding: str, servers: tuple[str, ...], access: Access, timeout_s: float
 ) -> None:
     seen = await survey(servers, timeout_s=timeout_s, access=access)
-    failures = dict(seen.errors)
+    failures = {server: error.text for server, error in seen.errors.items()}
     for status in seen.statuses:
         server = status.client_address
         if status.findings is None or server in failures:

@@ -11,6 +11,7 @@ import msgspec
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import (
+    NoStatus,
     ask_each,
     ask_through,
     best_informed,
@@ -73,7 +74,7 @@ class _Answers(NamedTuple):
     """Empty if no member has answered."""
     statuses: dict[str, NodeStatus]
     """Of the nodes that this machine reaches, by the address that was asked."""
-    errors: dict[str, str]
+    errors: dict[str, NoStatus]
     """Why this machine cannot reach a node, by its address."""
 
 
@@ -152,7 +153,7 @@ async def _ask(
         common_cluster(found.values())
     except CommandFailure as mixture:  # the table helps to find the node that does not belong
         click.echo(f"quorate: warning: {mixture}", err=True)
-    errors = {s: str(each) for s, each in answers.items() if isinstance(each, NoAnswerError)}
+    errors = {s: NoStatus.from_error(e) for s, e in answers.items() if isinstance(e, NoAnswerError)}
     unreachable = {m.id for s in found.values() for m in s.members if m.client_address in errors}
     forwarded = await ask_through([*found], sorted(unreachable), timeout_s=timeout_s, access=access)
     by_address = {status.client_address: status for status in forwarded} | found

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from quorate.admin.survey import NoStatus
 from quorate.cli.common.cluster_options import is_local
 from quorate.client.connection.environment import SERVERS_VARIABLE
-from quorate.node.findings.cluster import is_connection_refused
 from quorate.protocol.addresses import DEFAULT_SERVERS, parse_address
 from quorate.protocol.status import MemberStatus
 
@@ -23,14 +23,17 @@ def restart_command(directory: Path) -> str:
     return shlex.join(["quorate", "up", "--restart-dead", *option])
 
 
-def advice_on_dead_nodes(members: Sequence[MemberStatus], errors: Mapping[str, str]) -> list[str]:
+def advice_on_dead_nodes(
+    members: Sequence[MemberStatus], errors: Mapping[str, NoStatus]
+) -> list[str]:
     """Returns a line on how to start the local members that do not run, if there are any.
 
     Args:
         members: the members of a cluster.
         errors: why this machine cannot reach a node, by its client address.
     """
-    dead = [m for m in members if is_connection_refused(errors.get(m.client_address, ""))]
+    closed = {address for address, error in errors.items() if error.is_port_closed}
+    dead = [member for member in members if member.client_address in closed]
     if not dead or not all(map(is_local, members)):
         return []
     line = (

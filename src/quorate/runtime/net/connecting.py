@@ -67,6 +67,15 @@ def connect_blocking(address: Address, *, timeout_s: float) -> socket.socket:
     return connected
 
 
+def is_port_closed(error: BaseException | None) -> bool:
+    """Whether a machine has answered, at any of its addresses, that no process listens."""
+    return isinstance(error, ConnectionRefusedError | _PartlyRefusedError)
+
+
+class _PartlyRefusedError(OSError):
+    """One address has refused the connection, but the host may listen at another."""
+
+
 class _Race:
     """The attempts to connect to one host. Only `wait` blocks; times are in seconds."""
 
@@ -157,12 +166,13 @@ class _Race:
             address: self._errors.get(address, unanswered) for address in self._found.addresses
         }
         reasons = {address.text: error.strerror or str(error) for address, error in errors.items()}
+        details = ", ".join(f"{address}: {reason}" for address, reason in reasons.items())
+        combined = _PartlyRefusedError if any(map(is_port_closed, errors.values())) else OSError
         if self._found.problem:
-            details = ", ".join(f"{address}: {reason}" for address, reason in reasons.items())
-            return OSError(f"{self._found.problem}; where it was last, {details}")
+            return combined(f"{self._found.problem}; where it was last, {details}")
         if len(set(reasons.values())) == 1:
             return errors[self._found.addresses[0]]
-        return OSError(", ".join(f"{address}: {reason}" for address, reason in reasons.items()))
+        return combined(details)
 
 
 def alternate_families(addresses: Sequence[HostAddress]) -> list[HostAddress]:

@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from quorate.admin.explanation import explanation
+from quorate.admin.survey import NoStatus
 from quorate.client.connection.ask import cluster_of, leader_among, parse_status
 from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
@@ -72,7 +73,9 @@ async def cluster(call: ApiCall) -> HttpResponse:
     )
 
 
-async def _ask_members(call: ApiCall, own: NodeStatus) -> tuple[list[NodeStatus], dict[str, str]]:
+async def _ask_members(
+    call: ApiCall, own: NodeStatus
+) -> tuple[list[NodeStatus], dict[str, NoStatus]]:
     """Returns the statuses in order of id, and the errors of silent members by client address."""
     statuses, errors = [own], {}
     others = [member for member in own.members if member.id != own.id]
@@ -84,9 +87,9 @@ async def _ask_members(call: ApiCall, own: NodeStatus) -> tuple[list[NodeStatus]
             if status is not None and cluster_of(status).matches(cluster_of(own)):
                 statuses.append(status)
             elif isinstance(reply, ErrorReply):
-                errors[member.client_address] = reply.text
+                errors[member.client_address] = NoStatus.from_relay(reply.text)
             else:
-                errors[member.client_address] = "no node of this cluster answers there"
+                errors[member.client_address] = NoStatus("no node of this cluster answers there")
     return sorted(statuses, key=lambda status: status.id), errors
 
 
