@@ -253,7 +253,7 @@ CHURN = {
     membership_plants.removed_servers_cause_elections: "leaders were elected after",
     membership_plants.server_without_its_data_accepted: f"{NOT_COPIED}|{LOST}",
     membership_plants.new_data_reuses_old_sessions: "this node has numbered",
-    membership_plants.late_order_executed: "the late order .* was executed",
+    membership_plants.late_request_executed: "late request .* was executed",
     storage_plants.identity_name_not_synced: REUSED,
 }
 

@@ -41,7 +41,7 @@ LONG = {
     "simulation/duplicates_not_detected",
     "churn/two_changes_at_once",
     "churn/removed_servers_cause_elections",
-    "churn/late_order_executed",
+    "churn/late_request_executed",
     "churn/snapshot_lacks_members",
     "collections/pop_leaves_an_element",
     "scripts/script_is_not_undone",

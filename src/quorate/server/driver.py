@@ -395,7 +395,7 @@ class Driver:
             self._peers.level_raised(self._level)
         self._leadership.note()
         clients.end_turn()
-        if self._serving.is_healing_ordered and self._on_healing is not None:
+        if self._serving.is_healing_requested and self._on_healing is not None:
             self._on_healing()
         self._postponer.turn_ended(began_at, now, awaits_commits=self._replica.awaits_commits)
         self._set_timer(now)

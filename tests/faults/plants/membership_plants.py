@@ -141,7 +141,7 @@ def truncation_keeps_configuration(patches):
     patches.setattr(RaftLog, "truncate_from", without_taking_back)
 
 
-def late_order_executed(patches):
+def late_request_executed(patches):
     """As in earlier releases, the leader looks neither at the stamp nor at the data id."""
     patches.setattr(RequestStamps, "_check", lambda _self, _stamp: None)
     patches.setattr(Members, "check_data_id", lambda _self, _node, _data_id: None)

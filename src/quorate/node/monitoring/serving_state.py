@@ -1,4 +1,4 @@
-"""Why a node does not serve its data, and the order that ends a quarantine."""
+"""Why a node does not serve its data, and the admin request that ends a quarantine."""
 
 from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.status import Quarantine
@@ -19,7 +19,7 @@ class ServingState:
         was_removed: whether it was removed from the cluster permanently.
         is_unconfirmed: whether reads through it time out.
         is_far_behind: whether it lacks what a majority applied long ago; see `replica.pace`.
-        is_healing_ordered: whether the driver has to end the node, and to set its files aside.
+        is_healing_requested: whether the driver has to end the node, and to set its files aside.
     """
 
     def __init__(self, data_id: str) -> None:
@@ -27,7 +27,7 @@ class ServingState:
         self.was_removed = False
         self.is_unconfirmed = False
         self.is_far_behind = False
-        self.is_healing_ordered = False
+        self.is_healing_requested = False
         self._data_id = data_id
 
     @property
@@ -41,10 +41,10 @@ class ServingState:
             return UNCONFIRMED
         return BEHIND if self.is_far_behind else ""
 
-    def order_healing(self, data_id: bytes) -> None:
+    def request_healing(self, data_id: bytes) -> None:
         """Executes `QUORATE.MEMBER HEAL`, or raises `RefusedError`."""
         if data_id != self._data_id.encode():
             raise RefusedError(f"this node does not have the data '{printable(data_id)}'")
         if not self.was_removed:  # until then the cluster may need its log and its vote
             raise RefusedError(NOT_REMOVED, code="TRYAGAIN")
-        self.is_healing_ordered = True
+        self.is_healing_requested = True

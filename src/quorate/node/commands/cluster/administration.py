@@ -1,4 +1,4 @@
-"""Commands for operators. Most are for the leader; `cluster.orders` explains their stamps."""
+"""Commands for operators. Most are for the leader; `admin_requests` explains their stamps."""
 
 from collections.abc import Sequence
 
@@ -54,13 +54,13 @@ def compare(context: NodeContext) -> Reply:
 )
 def date(context: NodeContext) -> Reply:
     overview = context.part(Overview)
-    order = overview.stamps.checked(context.arguments)
-    if len(order) != 3 or order[1].upper() not in {b"CORRECT", b"ADVANCE"}:
+    request = overview.stamps.checked(context.arguments)
+    if len(request) != 3 or request[1].upper() not in {b"CORRECT", b"ADVANCE"}:
         raise RefusedError("syntax error")
     is_corrected = context.part(ClusterLevel).dates.correct(
-        parse_integer(order[2]),
+        parse_integer(request[2]),
         context.now,
-        shifts_deadlines=order[1].upper() == b"CORRECT",
+        shifts_deadlines=request[1].upper() == b"CORRECT",
         leader_address=overview.leader_address,
     )
     return OK if is_corrected else SimpleString("The date agrees with the clocks")
@@ -133,15 +133,15 @@ def member_(context: NodeContext, *arguments: bytes) -> Reply:
     if arguments[0].upper() == b"HEAL":  # for this node; all others are for the leader
         return _MEMBER.execute(context, arguments)
     overview = context.part(Overview)
-    order = overview.stamps.checked(context.arguments)[1:]
+    request = overview.stamps.checked(context.arguments)[1:]
     if not context.node.replica.raft.is_leader:
         raise not_leader_error(overview.leader_address)
-    match order:
+    match request:
         case [name, node, *rest, option, data_id] if option.upper() == b"DATA":
             context.part(Members).check_data_id(_node_id(node), data_id)
-            order = [name, node, *rest]
+            request = [name, node, *rest]
     try:
-        return _MEMBER.execute(context, order)
+        return _MEMBER.execute(context, request)
     except ConfigurationError as error:
         raise RefusedError(str(error)) from error
 
@@ -198,7 +198,7 @@ def transfer(context: NodeContext, *nodes: bytes) -> Reply:
     wrong_length="syntax: QUORATE.MEMBER HEAL data-id",
 )
 def heal(context: NodeContext, data_id: bytes) -> Reply:
-    context.part(Overview).serving.order_healing(data_id)
+    context.part(Overview).serving.request_healing(data_id)
     return OK
 
 

@@ -443,7 +443,7 @@ class _LateRequests:
                 if arrived_in != request.made_in:
                     text = " ".join(map(str, request.command))
                     raise InvariantError(
-                        f"the late order {text} was executed: it was given at (term, index of the "
+                        f"late request {text} was executed: it was given at (term, index of the "
                         f"members) {request.made_in}, and arrived at {arrived_in}"
                     )
                 self._counts["late order still valid"] += 1
