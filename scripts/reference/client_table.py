@@ -6,7 +6,7 @@ from pathlib import Path
 from scripts.reference import ROOT
 
 from quorate.kv.table.definition import Command, Definition
-from quorate.node.commands.sessions.numbered import fits_batch
+from quorate.node.commands.sessions import fits_batch
 from quorate.node.parts import COMMANDS
 
 HEADER = '''\

@@ -14,7 +14,7 @@ from tests.node.cluster import SECOND
 
 from quorate import Replicated, command, query
 from quorate.classes.machine import ClassMachine
-from quorate.node.local.call import CallEnding
+from quorate.node.local_calls import CallEnding
 
 CLOCK = itertools.count()
 

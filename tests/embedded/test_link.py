@@ -9,7 +9,7 @@ from tests.node.test_local_calls import result, started
 
 from quorate import OutcomeUnknownError
 from quorate.embedded.link import CHECK_PERIOD_S, NodeLink
-from quorate.node.local.call import LocalCall
+from quorate.node.local_calls import LocalCall
 
 
 def linked(server):

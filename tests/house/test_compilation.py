@@ -13,7 +13,7 @@ import pytest
 from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.calls.results import encode_write_reply
+from quorate.node.calls.replies import encode_write_reply
 
 ROOT = Path(__file__).parents[2]
 LIVES = """

@@ -13,7 +13,7 @@ from quorate.client.core.errors import exception_of
 from quorate.codec.batch import Refusal, Submission, encode_batch
 from quorate.codec.log import WriteRecord, encode_record
 from quorate.kv.formats.short_writes import Put
-from quorate.node.calls.results import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN, encode_outcome
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind

@@ -9,7 +9,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.cluster import Cluster
 from tests.node.commands.both import as_dict
 
-from quorate.node.parsing.missing_commands import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.logins.permissions import MISSING_COMMANDS, MISSING_SUBCOMMANDS
 from quorate.node.parts import COMMANDS
 from quorate.wire.announcement import LEVELS, Levels
 

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.node.cluster import SECOND, Cluster
-from tests.node.commands.test_users import Talk
+from tests.node.logins.test_users import Talk
 
 from quorate.node.findings.limits import LIMITS
 from quorate.wire.announcement import Levels

@@ -7,7 +7,7 @@ from tests.node.cluster import SECOND, Cluster
 
 from quorate.embedded.services import machine_service
 from quorate.node.limits import NodeLimits
-from quorate.node.local.call import CallEnding, LocalCall
+from quorate.node.local_calls import CallEnding, LocalCall
 from quorate.replica import SimpleMachine
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 

@@ -7,7 +7,7 @@ from quorate.client.core.errors import (
     SessionExpiredError,
     UnavailableError,
 )
-from quorate.node.local.call import CallEnding, LocalCall
+from quorate.node.local_calls import CallEnding, LocalCall
 
 
 class NodeStoppedError(NotExecutedError):

@@ -17,8 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
-from quorate.node.local.call import CallEnding, LocalCall
-from quorate.node.local.calls import LocalCalls
+from quorate.node.local_calls import CallEnding, LocalCall, LocalCalls
 from quorate.node.node import Node
 
 if TYPE_CHECKING:

@@ -8,6 +8,11 @@ import msgspec
 from quorate.storage.backup import Backup
 from quorate.storage.store import Store
 
+PIECE_BYTES = 64 * 1024
+"""The size of each reply to `READ` except the last. It is part of the protocol."""
+TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
+"""The stages that `PROGRESS` reports."""
+
 
 class OpenBackup(msgspec.Struct, frozen=True):
     """Opens the newest snapshot for a backup. `BackupOpened` or `BackupFailed` follows."""

@@ -11,9 +11,17 @@ a time, which ends with its last piece, with its connection, or after `IDLE_US` 
 
 from collections import deque
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 
+from quorate.kv.acl.users import User
+from quorate.kv.errors import RefusedError
+from quorate.kv.table.subcommands import Subcommands
 from quorate.node.backup_jobs import (
+    CHECKING,
+    PIECE_BYTES,
+    READY,
+    TAKING,
     BackupChecked,
     BackupFailed,
     BackupJob,
@@ -25,21 +33,29 @@ from quorate.node.backup_jobs import (
     OpenBackup,
     ReadBackup,
 )
+from quorate.node.calls.requests import EMPTY_QUERY, Read
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.log_lines import describe_client
+from quorate.node.requests.node_command import (
+    Admission,
+    Barrier,
+    CommandResult,
+    NodeContext,
+    NodeFamily,
+)
+from quorate.node.requests.parser import Arguments, Parser
+from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import OK, ErrorReply, Reply
 
-PIECE_BYTES = 64 * 1024
-"""The size of each reply to `READ` except the last. It is part of the protocol."""
 PIECES_AT_A_TIME = 16
 """Pieces that are read from the disk together. Fewer than twice as many wait in memory."""
 IDLE_US = 30_000_000
 """A backup ends when its client has sent none of its commands for this time."""
 
-TAKING, CHECKING, READY = b"taking", b"checking", b"ready"
 
 _BUSY = ErrorReply("TRYAGAIN", "another backup is being sent: wait for its end")
 _NO_SPACE = ErrorReply(
@@ -62,29 +78,24 @@ def _refusal_of_state(reason: str) -> ErrorReply:
 
 @dataclass(slots=True)
 class _Download:
-    """One backup.
-
-    Attributes:
-        number: identifies it in jobs and their results.
-        connection: the client that downloads it.
-        index: the lowest index that it has to cover; once it is open, the index that it covers.
-        stage: what `PROGRESS` reports.
-        size: the file's size in bytes; 0 until it is open.
-        done: the bytes checked so far, and later the bytes sent.
-        fetched: bytes that the disk has delivered.
-        pieces: fetched, but not yet sent.
-        is_fetching: whether a `ReadBackup` has no result yet.
-    """
+    """One backup."""
 
     number: int
+    """Identifies it in jobs and their results."""
     connection: Connection
     index: int
+    """The lowest index that it has to cover; once it is open, the index that it covers."""
     stage: bytes = TAKING
     size: int = 0
+    """The file's size in bytes; 0 until it is open."""
     done: int = 0
+    """The bytes checked so far, and later the bytes sent."""
     fetched: int = 0
+    """Bytes that the disk has delivered."""
     pieces: deque[bytes] = field(default_factory=deque)
+    """Fetched, but not yet sent."""
     is_fetching: bool = False
+    """Whether a `ReadBackup` has no result yet."""
     is_timed: bool = False
 
 
@@ -232,3 +243,59 @@ class Backups(NodePart):
         self.set_timer(None)
         self._add_job(CloseBackup(download.number))
         self._waits.end_soon(download.connection, WaitReason.BACKUP_PIECE)
+
+
+# ---------------------------------------------------------------------- the command
+
+BACKUPS = NodeFamily("quorate", "Backups", Trait.NOT_IN_TRANSACTION)
+_BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
+
+
+def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
+    """A backup has all keys and all users, so it needs the right to grant any permission."""
+    for needed in ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"]):
+        user.check(parser.table.commands[needed[0]], needed)
+
+
+@BACKUPS.command(
+    "QUORATE.BACKUP subcommand",
+    "admin noscript @quorate",
+    "Hands out a backup of the cluster.",
+    Trait.ON_DATA,
+    Trait.NO_RULE,
+    subcommands=_BACKUP,
+    admission=Admission(
+        check=_check_backup,
+        rule_error="A backup has no rule of its own: it needs +quorate.snapshot +acl|setuser",
+    ),
+)
+def backup(context: NodeContext, subcommand: bytes) -> CommandResult:
+    if _BACKUP.find(subcommand) is None:
+        return ErrorReply("ERR", "QUORATE.BACKUP has the subcommands BEGIN, PROGRESS and READ")
+    return _BACKUP.execute(context, [subcommand])
+
+
+@_BACKUP.define("BEGIN", "Begin a backup that has every write acknowledged so far.")
+def begin(context: NodeContext) -> Barrier:
+    return Barrier(Read(EMPTY_QUERY, partial(_begin_after_read, context)))
+
+
+def _begin_after_read(context: NodeContext, _result: Reply) -> Reply:
+    """Checks the permission again, now that this node knows the current users."""
+    connection, arguments = context.connection, context.arguments
+    command = context.parser.find(arguments)
+    try:
+        context.part(Authorizer).check(connection, command, arguments, context.now)
+    except RefusedError as error:
+        return ErrorReply(error.code, error.text)
+    return context.part(Backups).begin(connection)
+
+
+@_BACKUP.define("PROGRESS", "Return the stage, the bytes done in it, the size and the index.")
+def progress(context: NodeContext) -> Reply:
+    return context.part(Backups).progress(context.connection, context.now)
+
+
+@_BACKUP.define("READ", "Return the next piece of the file.")
+def read(context: NodeContext) -> CommandResult:
+    return context.part(Backups).next_piece(context.connection, context.now)

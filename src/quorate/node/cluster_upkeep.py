@@ -9,8 +9,8 @@ from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.connection_table import ConnectionTable
-from quorate.node.parsing.parser import Parser
-from quorate.node.serving.watch import Serving
+from quorate.node.requests.parser import Parser
+from quorate.node.serving import Serving
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.raft.ready import Envelope

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.long_requests import RequestJob
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.monitoring.log_lines import overflow_line
 from quorate.node.turn import SPARE_TIMERS, NodePart, NodeParts, Turn
 from quorate.protocol.status import Statistics

@@ -8,30 +8,25 @@ from functools import partial
 
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Command, Definition
-from quorate.node.auth.logins import MAX_LOGIN_BYTES, Logins
-from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.clients import BlockedClients
-from quorate.node.calls.reply_estimates import estimated_bytes
-from quorate.node.calls.request_sizes import MANY_ARGUMENTS, pending_bytes
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
-from quorate.node.commands.connection.subscriptions import continue_subscribing
-from quorate.node.commands.context import NodeContext
+from quorate.node.calls.sizes import MANY_ARGUMENTS, estimated_bytes, pending_bytes
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
+from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.long_requests import NeedsJobError, RequestJob
 from quorate.node.connections.transactions import QUEUED, Queue
-from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.connections.waiter import Waiter, deadline_after
+from quorate.node.logins.authorizer import Authorizer
+from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
+from quorate.node.messages.commands import check_while_subscribed, continue_subscribing
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.monitoring.meter import Meter
-from quorate.node.parsing.definition import Barrier, NodeCommand
-from quorate.node.parsing.parser import Arguments, Parser
-from quorate.node.parsing.subscribed_mode import check_while_subscribed
-from quorate.node.parsing.transaction_limits import check_queued
+from quorate.node.requests.node_command import Barrier, NodeCommand, NodeContext
+from quorate.node.requests.parser import Arguments, Parser, check_queued
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.serving.shedding import LOADING, Shedding
-from quorate.node.tracking.marking import marked
-from quorate.node.tracking.trackers import Trackers
+from quorate.node.serving import LOADING, Shedding
+from quorate.node.tracking.trackers import Trackers, with_tracker
 from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.status import Statistics
@@ -281,7 +276,7 @@ class Dispatcher(NodePart):
             self._pending.begin_chunk()  # so that it gets a slot of its own
         tracker = connection.state.tracker
         if tracker is not None:
-            request = marked(request, command, tracker)
+            request = with_tracker(request, command, tracker)
         slot = self._pending.add(connection, request, size=size, now=now)
         if tracker is not None and isinstance(request, SessionOperation) and tracker.tracks_reads:
             self._trackers.invalidate_all(tracker)  # its reply may be an old, stored one

@@ -10,17 +10,17 @@ The way of a request:
 
 from itertools import count
 
-from quorate.node.auth.logins import Logins
-from quorate.node.authorizer import Authorizer
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.backups import Backups
 from quorate.node.calls.requests import Request
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.ids import first_connection_id
+from quorate.node.connections.description import first_connection_id
 from quorate.node.dispatcher import Dispatcher
+from quorate.node.logins.authorizer import Authorizer
+from quorate.node.logins.logins import Logins
 from quorate.node.monitoring.meter import Meter
-from quorate.node.parsing.parser import Parser
+from quorate.node.requests.parser import Parser
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.relayed import Relays
 from quorate.node.turn import NodePart, NodeParts
@@ -100,10 +100,6 @@ class OpenConnections(NodePart):
 
         At the limit on connections, the client replaces the oldest unauthenticated one. If there is
         none, it gets an error and its connection ends.
-
-        Args:
-            addresses: the client's address, and the local address that it connected to.
-            descriptor: the file descriptor of its socket, for `CLIENT LIST`.
         """
         self._statistics.connections += 1
         connection = Connection(

@@ -27,11 +27,7 @@ _ARGUMENT_BYTES = 112
 
 
 class MemoryPlan:
-    """The share of a node's memory that each part gets.
-
-    Args:
-        memory_bytes: the memory that the process may use.
-    """
+    """The share that each part gets of the memory that the process may use."""
 
     def __init__(self, memory_bytes: int) -> None:
         self._shared = max(LEAST_MEMORY_BYTES, memory_bytes) - _EMPTY_NODE_BYTES

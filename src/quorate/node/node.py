@@ -17,22 +17,22 @@ import msgspec
 
 from quorate.kv.acl.users import Users
 from quorate.kv.reads import Query
-from quorate.node.auth.known_users import KnownUsers
 from quorate.node.cluster.comparison import Comparer
 from quorate.node.cluster.founding import Founding
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.cluster.members import Members
 from quorate.node.cluster.versions import ClusterVersion
-from quorate.node.default_limit import DefaultLimit
 from quorate.node.gateway import Gateway
-from quorate.node.local.calls import LocalCalls
+from quorate.node.local_calls import LocalCalls
+from quorate.node.logins.logins import KnownUsers
+from quorate.node.maxmemory import DefaultLimit
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
-from quorate.node.parsing.parser import Parser
 from quorate.node.parts import COMMAND_TABLE, OPERATOR_TABLE, PARTS
 from quorate.node.ready import NodeReady
+from quorate.node.requests.parser import Parser
 from quorate.node.service import TABLE, Service
-from quorate.node.serving.watch import Serving
+from quorate.node.serving import Serving
 from quorate.node.settings import NodeSettings
 from quorate.node.turn import NodeParts
 from quorate.protocol.replies import Reply

@@ -4,54 +4,47 @@ A new feature needs one line in `PARTS`, usually at the end. `node.turn` explain
 """
 
 from quorate.kv import catalogue
-from quorate.node.auth.logins import Logins
-from quorate.node.authorizer import Authorizer
-from quorate.node.backups import Backups
+from quorate.node.backups import BACKUPS, Backups
 from quorate.node.blocking.clients import BlockedClients
-from quorate.node.cache_upkeep import CacheUpkeep
+from quorate.node.blocking.commands import BLOCKING
 from quorate.node.cluster_upkeep import ClientLevel, ClusterUpkeep, VersionUpkeep
-from quorate.node.commands.cluster.administration import ADMINISTRATION
-from quorate.node.commands.cluster.backup import BACKUPS
-from quorate.node.commands.cluster.discovery import DISCOVERY
-from quorate.node.commands.connection.basics import CONNECTION
-from quorate.node.commands.connection.client import CLIENTS
-from quorate.node.commands.connection.login import LOGIN
-from quorate.node.commands.connection.subscriptions import SUBSCRIPTIONS
-from quorate.node.commands.connection.transactions import TRANSACTIONS
-from quorate.node.commands.server.acl import USERS
-from quorate.node.commands.server.basics import SERVER
-from quorate.node.commands.server.command import INTROSPECTION
-from quorate.node.commands.server.config import SETTINGS
-from quorate.node.commands.server.debug import DEBUGGING
-from quorate.node.commands.server.info import INFORMATION, NodeDescription
-from quorate.node.commands.server.monitoring import MONITORING, MonitorWatch
-from quorate.node.commands.server.sentinel import SENTINELS
-from quorate.node.commands.sessions.blocking import BLOCKING
-from quorate.node.commands.sessions.numbered import SESSIONS
-from quorate.node.commands.sessions.stateless_transactions import STATELESS_TRANSACTIONS
+from quorate.node.commands.client import CLIENTS
+from quorate.node.commands.cluster import ADMINISTRATION, DISCOVERY
+from quorate.node.commands.config import SETTINGS
+from quorate.node.commands.connection import CONNECTION
+from quorate.node.commands.info import INFORMATION, NodeDescription
+from quorate.node.commands.introspection import INTROSPECTION
+from quorate.node.commands.monitoring import MONITORING, MonitorWatch
+from quorate.node.commands.sentinel import SENTINELS
+from quorate.node.commands.server import DEBUGGING, SERVER
+from quorate.node.commands.sessions import SESSIONS, STATELESS_TRANSACTIONS
+from quorate.node.commands.transactions import TRANSACTIONS
 from quorate.node.connection_table import ConnectionTable, WaitList
-from quorate.node.default_limit import DefaultLimit
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.gateway import OpenConnections
-from quorate.node.local.calls import LocalCalls
+from quorate.node.local_calls import LocalCalls
+from quorate.node.logins.authorizer import Authorizer
+from quorate.node.logins.commands import LOGIN, USERS
+from quorate.node.logins.logins import Logins
+from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
 from quorate.node.messages.broker import Broker
+from quorate.node.messages.commands import SUBSCRIPTIONS
 from quorate.node.monitoring.measuring import Measuring
-from quorate.node.parsing.definition import NodeFamily
-from quorate.node.parsing.table import CommandTable
+from quorate.node.requests.node_command import NodeFamily
+from quorate.node.requests.parser import CommandTable
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
-from quorate.node.serving.shedding import Shedding
-from quorate.node.serving.watch import Serving, ServingWatch
+from quorate.node.serving import Serving, ServingWatch, Shedding
 from quorate.node.tracking.trackers import Trackers
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
 
 PARTS: dict[type[NodePart], list[NodeFamily]] = {
     # What the last turn has left.
-    ConnectionTable: [TRANSACTIONS, CONNECTION, LOGIN, CLIENTS],
-    NodeDescription: [SERVER, INFORMATION, SETTINGS],
+    ConnectionTable: [CONNECTION, CLIENTS],
+    NodeDescription: [INFORMATION],
     ReadQueue: [],
     TicketTable: [],
     # The node in its cluster. `Serving` concludes what it can do for clients in this pass.
@@ -61,8 +54,8 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     DefaultLimit: [],
     CacheUpkeep: [],
     VersionUpkeep: [],
-    Serving: [],
-    Logins: [USERS],
+    Serving: [SENTINELS],
+    Logins: [LOGIN, USERS],
     Authorizer: [],
     # Waits and requests end.
     TimerHeap: [],
@@ -76,7 +69,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     WaitList: [],
     # Requests are read, answered and submitted.
     OpenConnections: [],
-    Dispatcher: [INTROSPECTION, SENTINELS, DEBUGGING],
+    Dispatcher: [TRANSACTIONS, SERVER, SETTINGS, INTROSPECTION, DEBUGGING],
     Responder: [],
     Relays: [],
     PendingRequests: [SESSIONS, STATELESS_TRANSACTIONS],  # after all parts that add to its batch
@@ -87,10 +80,10 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
 }
 """Each step of a turn calls the parts in this order."""
 
-NODE_FAMILIES = [family for families in PARTS.values() for family in families]
+_FAMILIES = [family for families in PARTS.values() for family in families]
 COMMAND_TABLE = CommandTable(
     [
-        *(command for family in NODE_FAMILIES for command in family.commands.values()),
+        *(command for family in _FAMILIES for command in family.commands.values()),
         *catalogue.COMMANDS.values(),
     ]
 )

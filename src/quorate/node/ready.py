@@ -9,36 +9,33 @@ from quorate.replica.replica import ReplicaReady
 
 
 class GatewayReady:
-    """What the driver has to do for clients; each list is in order.
-
-    Attributes:
-        replies: the replies and pushes to send, as (connection id, bytes).
-        closing: connections to close when their replies are sent.
-        broken: connections to close after a protocol error, when their replies are sent. The
-            client may still be sending.
-        evicted: connections to close at once. The node has forgotten them.
-        killed: connections to close at once for another reason, such as `CLIENT KILL`.
-        relays: commands to pass on to other members: (ticket, client address, command). Each
-            needs `relay_answered`.
-        backup_jobs: work on the files of a backup. Each needs `backup_job_done`.
-        sleep_us: how long to block the whole node before the replies are sent, for `DEBUG SLEEP`.
-        audit: lines for the node's log.
-        users: the users to save for the next start, if they have changed.
-        answered: the answered requests, for `Meter.replies_sent`; None if there are none.
-    """
+    """What the driver has to do for clients; each list is in order."""
 
     def __init__(self) -> None:
         self.replies: list[tuple[int, bytes]] = []
+        """The replies and pushes to send, as (connection id, bytes)."""
         self.closing: list[int] = []
+        """Connections to close when their replies are sent."""
         self.broken: list[int] = []
+        """Connections to close after a protocol error, when their replies are sent. The client may
+        still be sending."""
         self.evicted: list[int] = []
+        """Connections to close at once. The node has forgotten them."""
         self.killed: list[int] = []
+        """Connections to close at once for another reason, such as `CLIENT KILL`."""
         self.relays: list[tuple[int, str, RelayedCommand]] = []
+        """Commands to pass on to other members: (ticket, client address, command). Each needs
+        `relay_answered`."""
         self.backup_jobs: tuple[BackupJob, ...] = ()
+        """Work on the files of a backup. Each needs `backup_job_done`."""
         self.sleep_us = 0
+        """How long to block the whole node before the replies are sent, for `DEBUG SLEEP`."""
         self.audit: tuple[str, ...] = ()
+        """Lines for the node's log."""
         self.users: Users | None = None
+        """The users to save for the next start, if they have changed."""
         self.answered: list[ReplySlot] | None = None
+        """The answered requests, for `Meter.replies_sent`; None if there are none."""
 
     def log(self, *lines: str) -> None:
         """Adds lines for the node's log."""

@@ -11,7 +11,7 @@ from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.ready import GatewayReady
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.requests.reads import ReadQueue
 from quorate.node.turn import NodePart, NodeParts, Turn
 
 PUSHED_CONNECTIONS: Final = 250

@@ -11,7 +11,7 @@ from quorate.kv.data.keyspace import KeyCounts
 from quorate.kv.figures import Figures
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.machine import KeyValueMachine
-from quorate.node.calls.results import EncodeReply, encode_write_reply
+from quorate.node.calls.replies import EncodeReply, encode_write_reply
 from quorate.replica.digester import ContentsHash
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import OwnVersion, StateMachine
@@ -47,22 +47,18 @@ class Service(msgspec.Struct, frozen=True):
 
     Clients on the network can only use the key/value table. Requests for other state machines come
     from this process, by `Node.local`.
-
-    Attributes:
-        new_machine: makes an empty state machine.
-        encode_reply: turns a reply of the machine into one for the client.
-        has_keys: whether it is the key/value table.
-        new_hash: makes the hash for digests; None if the contents of replicas cannot be compared.
-        holds_entries: whether entries wait while a snapshot or a digest reads the machine.
-        version: the version of the machine; None if it has no versions.
     """
 
     new_machine: Callable[[], ServedMachine]
     encode_reply: EncodeReply
     has_keys: bool = False
+    """Whether it is the key/value table."""
     new_hash: Callable[[], ContentsHash] | None = None
+    """Makes the hash for digests; None if the contents of replicas cannot be compared."""
     holds_entries: bool = False
+    """Whether entries wait while a snapshot or a digest reads the machine."""
     version: OwnVersion | None = None
+    """The version of the machine; None if it has no versions."""
 
     @property
     def announced(self) -> MachineVersion | None:

@@ -23,9 +23,9 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         limits: the limits for this node's clients.
         replica: the limits on uncommitted writes, used if the node knows level 2.
         max_memory: the limit on the data that it proposes as the leader; None to derive one from
-            the memory of the voters. See `node.default_limit`.
+            the memory of the voters. See `node.maxmemory`.
         levels: the feature levels that this node knows; see `wire.announcement`.
-        admin_password: the first password of the user `default`; see `node.auth.known_users`.
+        admin_password: the first password of the user `default`; see `node.logins.logins`.
         resets_admin: whether that user gets this password and all permissions again.
         compare_period_s: how often this node, as the leader, has the states of a `Replicated` class
             compared; 0 for never. A key/value cluster has the setting `compare-period-s` for that.

@@ -4,7 +4,7 @@ import contextlib
 
 import msgspec
 
-from quorate.node.calls.results import NOT_EXECUTED
+from quorate.node.calls.replies import NOT_EXECUTED
 from quorate.node.requests.own_session import OwnSession
 from quorate.raft.core import Raft
 from quorate.raft.follower.remote import RemoteCalls

@@ -2,8 +2,7 @@
 
 from tests.node.blocking.queue_cluster import MS
 
-from quorate.node.blocking.read_groups import GROUP_WAIT_US
-from quorate.node.blocking.shared_replies import MAX_SHARED_BYTES
+from quorate.node.blocking.readers import GROUP_WAIT_US, MAX_SHARED_BYTES
 
 WAIT = "XREAD BLOCK 0 STREAMS s 0"
 

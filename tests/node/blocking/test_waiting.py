@@ -9,7 +9,7 @@ from tests.support.slice_timers import EveryPausePoint
 
 from quorate.node.blocking.claims import HOLD_US
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.parser import MAX_BLOCKING_KEYS
+from quorate.node.requests.parser import MAX_BLOCKING_KEYS
 from quorate.raft.messages import AppendEntries, Forward, ReadIndex
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 from quorate.replica.settings import SnapshotSettings

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.node.cluster import SECOND, Cluster, encode
-from tests.node.commands.test_users import Talk, hold_back, restart
+from tests.node.logins.test_users import Talk, hold_back, restart
 
 from quorate.node.limits import NodeLimits
 

@@ -3,10 +3,10 @@
 import pytest
 
 from quorate.kv.table.definition import Family, Returns
-from quorate.node.calls.reply_estimates import answered_keys
 from quorate.node.calls.shown_arguments import shown_arguments
-from quorate.node.parsing.definition import admission_of
+from quorate.node.calls.sizes import answered_keys
 from quorate.node.parts import COMMANDS
+from quorate.node.requests.node_command import admission_of
 
 WITH_PASSWORD = [
     name

@@ -3,7 +3,7 @@
 import pytest
 from tests.node.tracking.caller import Caller
 
-from quorate.node.requests.read_queue import QUICK_REPLY_BYTES
+from quorate.node.requests.reads import QUICK_REPLY_BYTES
 
 
 @pytest.fixture

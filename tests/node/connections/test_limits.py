@@ -12,7 +12,7 @@ import tracemalloc
 import pytest
 from tests.node.cluster import Cluster
 
-from quorate.node.calls.request_sizes import pending_bytes
+from quorate.node.calls.sizes import pending_bytes
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import PendingRequests
 from quorate.raft.messages import Forward, ReadIndex

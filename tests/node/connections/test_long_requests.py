@@ -10,11 +10,11 @@ from tests.support.slice_timers import EveryPausePoint
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.node.calls.encoded_calls import EncodedCalls, encode_long_write
-from quorate.node.calls.request_sizes import MANY_ARGUMENTS, PART_ARGUMENTS
+from quorate.node.calls.sizes import MANY_ARGUMENTS, PART_ARGUMENTS
 from quorate.node.connections.state import ConnectionState
 from quorate.node.limits import NodeLimits
-from quorate.node.parsing.parser import Parser
 from quorate.node.parts import COMMAND_TABLE, COMMANDS
+from quorate.node.requests.parser import Parser
 from quorate.wire.announcement import LEVELS, Levels
 from quorate.wire.resp_limits import LargeRequestLimits
 

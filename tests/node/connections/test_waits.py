@@ -3,13 +3,13 @@
 import pytest
 from tests.node.cluster import SECOND, Cluster
 
-from quorate.node.authorizer import FREE_REFUSALS, REFUSALS_PER_S
 from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Answers, Connection
+from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.limits import NodeLimits
-from quorate.node.serving.watch import ServingWatch
+from quorate.node.logins.authorizer import FREE_REFUSALS, REFUSALS_PER_S
+from quorate.node.serving import ServingWatch
 from quorate.node.turn import Turn
 
 

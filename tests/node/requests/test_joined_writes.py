@@ -7,7 +7,7 @@ import pytest
 from tests.node.cluster import Cluster, encode
 
 from quorate.codec.batch import Submission, decode_batch
-from quorate.node.calls.request_sizes import REQUEST_BYTES
+from quorate.node.calls.sizes import REQUEST_BYTES
 from quorate.node.limits import NodeLimits
 from quorate.node.requests.pending import MAX_JOINED_BYTES, PendingRequests
 from quorate.raft.entry import EntryKind

@@ -26,18 +26,18 @@ from quorate.codec.batch import (
 )
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.reads import read
-from quorate.node.auth.known_users import KnownUsers
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.gateway import Gateway, OpenConnections
 from quorate.node.limits import NodeLimits
+from quorate.node.logins.logins import KnownUsers
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.serving_state import ServingState
-from quorate.node.parsing.parser import Parser
 from quorate.node.parts import COMMAND_TABLE, PARTS
 from quorate.node.ready import GatewayReady
+from quorate.node.requests.parser import Parser
 from quorate.node.requests.pending import PendingRequests
-from quorate.node.requests.read_queue import ReadQueue
+from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
 from quorate.node.service import TABLE

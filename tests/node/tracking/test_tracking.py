@@ -5,8 +5,8 @@ from tests.node.cluster import SECOND, Cluster
 from tests.node.tracking.caller import Caller, invalidations
 
 from quorate.node.limits import NodeLimits
-from quorate.node.tracking.fan_out import PUSHES_AT_A_TIME
-from quorate.node.tracking.prefix_table import MAX_PREFIX_BYTES, MAX_PREFIXES_OF_CONNECTION
+from quorate.node.tracking.outbox import PUSHES_AT_A_TIME
+from quorate.node.tracking.tables import MAX_PREFIX_BYTES, MAX_PREFIXES_OF_CONNECTION
 from quorate.node.tracking.trackers import Trackers
 from quorate.raft.messages import ForwardAnswer
 from quorate.replica.settings import SnapshotSettings

@@ -13,7 +13,7 @@ import redis
 from tests.node.cluster import Cluster
 from tests.support.cluster import QUICK_ELECTION
 
-from quorate.node.auth.failed_logins import FREE_FAILURES, FailedLogins
+from quorate.node.logins.failures import FREE_FAILURES, FailedLogins
 from quorate.protocol.addresses import unix_address
 from quorate.server.ports.listening import CannotListenError, UnixListener, UnixSocketSettings
 from quorate.tools.local_cluster.cluster import LocalCluster

@@ -7,7 +7,7 @@ import sys
 import pytest
 from tests.testing.classes.runs import Tally, client_of, failure_of
 
-from quorate.node.local.calls import LocalCalls
+from quorate.node.local_calls import LocalCalls
 from quorate.testing import Simulation
 
 CLIENTS = [client_of(Tally)] * 3

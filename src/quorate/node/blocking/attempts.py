@@ -40,13 +40,7 @@ class _Submitted:
 
 
 class AttemptOutcome:
-    """The result of one attempt.
-
-    Attributes:
-        number: rises in the order of execution.
-        reply: that of the machine.
-        encoded: the reply for the client; empty if the attempt found nothing.
-    """
+    """The result of one attempt."""
 
     __slots__ = ("encoded", "number", "reply", "ticket", "waiter")
 
@@ -56,24 +50,22 @@ class AttemptOutcome:
         self.waiter = waiter
         self.ticket = ticket
         self.number = number
+        """Rises in the order of execution."""
         self.reply = reply
         self.encoded = encoded
+        """The reply for the client; empty if the attempt found nothing."""
 
 
 class Attempts:
-    """The attempts of one node. There is at most one for each connection that is still open.
-
-    Attributes:
-        outcomes: those that the caller has not handled yet.
-        held: the outcomes whose elements wait to be put back; read-only.
-        lines: lines for the node's log, about elements that may be lost.
-        statistics: the node's counters.
-    """
+    """The attempts of one node. There is at most one for each connection that is still open."""
 
     def __init__(self, writes: NodeWrites, statistics: Statistics) -> None:
         self.outcomes: list[AttemptOutcome] = []
+        """Those that the caller has not handled yet."""
         self.held: list[AttemptOutcome] = []
+        """The outcomes whose elements wait to be put back; read-only."""
         self.lines: list[str] = []
+        """Lines for the node's log, about elements that may be lost."""
         self.statistics = statistics
         self._writes = writes
         self._in_flight: dict[int, _Submitted] = {}  # by number

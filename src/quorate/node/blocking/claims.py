@@ -2,7 +2,8 @@
 
 **No herd.** Each attempt *claims* elements until this node has applied it, and the node makes no
 attempt for a claimed element. A follower hears the outcome of an attempt earlier than that, while
-its state still shows the element.
+its state still shows the element. A *ticket* names the attempt and its node; the protocol and the
+log call it a turn.
 
 **Nodes take turns.** The leader sees an element first, and would win nearly every race. So all
 nodes note, in the order of the log, the nodes whose attempts found nothing. Each of these is *owed*
@@ -40,12 +41,7 @@ class _Claim:
 
 
 class Claims:
-    """The claims of one node, and its notes on all nodes.
-
-    Args:
-        node: the id of this node.
-        queues: is told when a source may be served.
-    """
+    """The claims of one node, and its notes on all nodes."""
 
     def __init__(self, node: int, queues: WaitQueues) -> None:
         self._node = node

@@ -4,15 +4,24 @@ A waiter is in one of four phases, and its connection has a `Wait` in each:
 
 - *New*, in the queues of its sources until the node submits its next batch. So a call that can get
   an element needs no read index. A call that only reads is in no queue, and stays new until its
-  group has a read index (`read_groups`). A call that follows unanswered ones skips this phase.
+  group has a read index (`readers`). A call that follows unanswered ones skips this phase.
 - *Reading.* It takes a read index, an ordinary read of its connection. So it follows the requests
   before it, and fails like a read on a node that cannot serve.
 - *Idle*, in the queues of its sources.
 - *Attempting*: the form of its command that does not wait is on its way through the log. If that
   finds nothing, the waiter is idle again. A waiter that only reads gets a shared reply
-  (`shared_replies`), or is *reading* instead.
+  (`readers`), or is *reading* instead.
 
-A timeout never overtakes an attempt: the element wins.
+The waiter's timeout is the deadline of its `Wait`, and `_wait_ended` decides on the reply. A
+timeout never overtakes an attempt: the element wins.
+
+A pop need not wait until the node has applied the push that it takes. If that push comes from a
+client of the same node, the attempt follows it in the same entry. The job then costs one round of
+Raft instead of two, and a call that has just arrived needs no read index.
+
+Such an attempt claims nothing, because no state shows its element. If the push fails, or another
+command takes the element first, the attempt finds nothing, like any other that loses a race. If it
+meets a key of another type, a waiter that had found nothing before goes on waiting.
 """
 
 from functools import partial
@@ -22,26 +31,22 @@ from typing import Final
 from quorate.kv.data.events.records import AllKeysChanged, Attempted, Event, KeyChanged
 from quorate.kv.errors import RefusedError
 from quorate.kv.writes import TOO_LATE
-from quorate.node.authorizer import Authorizer
 from quorate.node.blocking.attempts import AttemptOutcome, Attempts
-from quorate.node.blocking.batch import NextBatch
 from quorate.node.blocking.claims import Claims
-from quorate.node.blocking.counts import count_blocked
-from quorate.node.blocking.probes import Probes
-from quorate.node.blocking.queues import WaitQueues
-from quorate.node.blocking.read_groups import ReadGroups
-from quorate.node.blocking.shared_replies import SharedReplies
-from quorate.node.calls.request_sizes import REQUEST_BYTES
+from quorate.node.blocking.queues import Probes, WaitQueues
+from quorate.node.blocking.readers import ReadGroups, SharedReplies
+from quorate.node.calls.replies import UNKNOWN
 from quorate.node.calls.requests import EMPTY_QUERY, Read
-from quorate.node.calls.results import UNKNOWN
+from quorate.node.calls.sizes import REQUEST_BYTES
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.connections.wait import Wait, WaitReason
+from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.waiter import Source, Waiter
+from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.sources import BlockedCounts
-from quorate.node.parsing.parser import Parser
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
+from quorate.node.requests.parser import Parser
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import ErrorReply, NullArray, Reply
@@ -75,7 +80,7 @@ class BlockedClients(NodePart):
         self._queues = WaitQueues(parts.interest)
         self.claims = Claims(parts.replica.raft.me, self._queues)
         self.attempts = Attempts(self._pending.node_writes, parts.get(Statistics))
-        self._batch = NextBatch()
+        self._batch = _NextBatch()
         self._groups = ReadGroups(self._pending.reads)
         self._shared = SharedReplies(parts.replica, self._parser)
         self._probes = Probes(parts.replica)
@@ -87,7 +92,18 @@ class BlockedClients(NodePart):
         self.sleep()
 
     def counts(self) -> BlockedCounts:
-        return count_blocked(self._waiters.values())
+        """Counts the waiters that are past their read index."""
+        waiters = self._waiters.values()
+        blocked = [each for each in waiters if each.connection.is_blocked and not each.is_new]
+        keys = {(each.database, probe[1]) for each in blocked for probe in each.demand.sources}
+        watched = {
+            (each.database, probe[1])
+            for each in blocked
+            if each.demand.ends_on_error
+            for probe in each.demand.sources
+        }
+        timed = sum(each.deadline is not None for each in blocked)
+        return BlockedCounts(len(blocked), timed, len(keys), len(watched))
 
     def waiting_since(self) -> int | None:
         return self.attempts.waiting_since
@@ -547,3 +563,19 @@ def _close(connection: Connection) -> None:
     """Ends a connection after its earlier replies. Requests behind the waiter are dropped."""
     connection.unread.clear()
     connection.final_reply = connection.final_reply or b""
+
+
+class _NextBatch:
+    """What clients have sent since the node last submitted a batch of writes."""
+
+    def __init__(self) -> None:
+        self.arrivals: list[Waiter] = []
+        """The new waiters that take elements. Those without an attempt need a read index."""
+        self.readers: list[Waiter] = []
+        """The new waiters that only read."""
+        self.pushes: dict[tuple[int, bytes], int] = {}
+        """How many pushes each key gets, by the number of its database and its name."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.arrivals or self.readers or self.pushes)

@@ -11,13 +11,13 @@ import msgspec
 from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched, encode_request
 from quorate.kv.reads import Query, TransactionQuery
 from quorate.kv.transactions import TRANSACTED
-from quorate.node.calls.reply_estimates import (
+from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
+from quorate.node.calls.sizes import (
     MAX_MEASURED_KEYS,
+    PART_ARGUMENTS,
     answered_keys,
     estimate_of_keys,
 )
-from quorate.node.calls.request_sizes import PART_ARGUMENTS
-from quorate.node.calls.requests import EMPTY_QUERY, Read, Write
 from quorate.slices import in_parts
 
 _MAX_COST_KEYS: Final = 256
@@ -31,12 +31,7 @@ _encode_into: Final = _encoder.encode_into
 
 
 class EncodedCalls:
-    """The calls of a transaction.
-
-    Attributes:
-        count: the number of calls; read-only.
-        has_write: whether one of them goes through the log; read-only.
-    """
+    """The calls of a transaction."""
 
     def __init__(self) -> None:
         self.count = 0

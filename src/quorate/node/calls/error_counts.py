@@ -4,7 +4,7 @@ import re
 from itertools import islice
 from typing import Final
 
-from quorate.node.calls.encoded_replies import errors_in, split_replies
+from quorate.node.calls.replies import errors_in, split_replies
 from quorate.node.refusals import limit_of
 
 _CODES = """

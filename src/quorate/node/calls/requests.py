@@ -27,13 +27,7 @@ class Push:
 
 @mypyc_attr(acyclic=True)
 class Read:
-    """A linearizable read.
-
-    Attributes:
-        query: what the state machine is asked: a `Query`, unless the machine is an embedded one.
-        to_reply: turns the machine's result into a reply; None if the result is the reply.
-        may_take_long: whether it runs in slices.
-    """
+    """A linearizable read."""
 
     __slots__ = ("may_take_long", "query", "to_reply")
 
@@ -49,8 +43,11 @@ class Read:
         may_take_long: bool = False,
     ) -> None:
         self.query = query
+        """What the state machine is asked: a `Query`, unless the machine is an embedded one."""
         self.to_reply = to_reply
+        """Turns the machine's result into a reply; None if the result is the reply."""
         self.may_take_long = may_take_long
+        """Whether it runs in slices."""
 
     def reply(self, result: Reply) -> Reply:
         """Returns the reply for the machine's result."""
@@ -63,14 +60,7 @@ class ReadBeforeWrite:
 
 @mypyc_attr(acyclic=True)
 class Write:
-    """A write of a connection without a session.
-
-    Attributes:
-        command: the write, encoded for the state machine.
-        returned: if the reply is a stored value, a query for the length of that value.
-        cost_keys: identify the calls in it that may take long, for `SlowWrites`.
-        author: a query that runs right before this node applies it, and names its tracker.
-    """
+    """A write of a connection without a session."""
 
     __slots__ = ("author", "command", "cost_keys", "returned")
 
@@ -78,20 +68,19 @@ class Write:
         self, command: bytes, returned: Query | None = None, cost_keys: tuple[int, ...] = ()
     ) -> None:
         self.command = command
+        """The write, encoded for the state machine."""
         self.returned = returned
+        """If the reply is a stored value, a query for the length of that value."""
         self.cost_keys = cost_keys
+        """Identify the calls in it that may take long, for `SlowWrites`."""
         self.author: Query | None = None
+        """A query that runs right before this node applies it, and names its tracker."""
 
 
 class SessionOperation:
     """An operation on a client's own session, such as `ONCE` or `QUORATE.SESSION`.
 
-    Attributes:
-        operation: what is submitted to the replica.
-        returned: if the reply is a stored value, a query for the length of that value.
-        has_two_encodings: whether the session may know the write by `writes.other_encoding`.
-        batch_errors: the replies to the refused commands of a `QUORATE.BATCH`, by position.
-        cost_keys: identify the calls in it that may take long, for `SlowWrites`.
+    `Write` explains `returned` and `cost_keys`.
     """
 
     __slots__ = ("batch_errors", "cost_keys", "has_two_encodings", "operation", "returned")
@@ -108,18 +97,14 @@ class SessionOperation:
         self.operation = operation
         self.returned = returned
         self.has_two_encodings = has_two_encodings
+        """Whether the session may know the write by `writes.other_encoding`."""
         self.batch_errors = batch_errors
+        """The replies to the refused commands of a `QUORATE.BATCH`, by position."""
         self.cost_keys = cost_keys
 
 
 class RelayedCommand:
-    """A command that another member answers.
-
-    Attributes:
-        member: id of that member.
-        command: name and arguments.
-        login: name and password of the client, if it has logged in.
-    """
+    """A command that another member answers."""
 
     def __init__(
         self, member: int, command: tuple[bytes, ...], login: tuple[bytes, bytes] | None = None
@@ -127,6 +112,7 @@ class RelayedCommand:
         self.member = member
         self.command = command
         self.login = login
+        """Name and password of the client, if it has logged in."""
         self.returned: Query | None = None
         self.cost_keys: tuple[int, ...] = ()
 

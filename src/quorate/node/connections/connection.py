@@ -7,7 +7,7 @@ pipeline that alternates reads and writes runs as a whole. Plain writes and `ONC
 other, because they use different sessions, each of which keeps only its own order. Requests that
 have to wait are in a backlog, with everything behind them.
 
-Before a request gets that far, the whole connection may have to wait (module `wait`). Messages
+Before a request gets that far, the whole connection may have to wait (module `input`). Messages
 that are not replies reach the client through `Connection.push`.
 """
 
@@ -17,20 +17,28 @@ from typing import Final
 
 from quorate.kv.table.definition import Definition
 from quorate.node.calls.error_counts import ErrorCounts
-from quorate.node.calls.request_sizes import ANSWER_BYTES
-from quorate.node.calls.requests import Immediate, Push, Read, Request, Write
+from quorate.node.calls.requests import (
+    Immediate,
+    Push,
+    Read,
+    ReadBeforeWrite,
+    Request,
+    SessionOperation,
+    Write,
+)
 from quorate.node.calls.shown_arguments import is_shortened, shown_arguments
+from quorate.node.calls.sizes import ANSWER_BYTES
 from quorate.node.connections.input import ConnectionInput
 from quorate.node.connections.memory import ClientMemory
-from quorate.node.connections.running import RequestKind, RunningRequests
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_reply import RespVersion
+
+RequestKind = type[Request | ReadBeforeWrite | Immediate | Push]
 
 KeptArguments = list[bytes] | tuple[bytes, ...]
 """A call for the slow log: the list as it arrived, or the `shown_arguments` of a large one."""
 _MAX_KEPT_BYTES: Final = 1024
 """A larger request is shortened at once, since a write would keep its values twice."""
-
 MAX_OVERTAKEN_READS: Final = 16
 """Without a limit, each of many pushes would search through a whole pipeline for its place."""
 _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
@@ -38,27 +46,7 @@ _PUSH_BYTES_AT_A_TIME: Final = 256 * 1024
 
 
 class ReplySlot:
-    """The place of one reply, or several, in the order of a connection's replies.
-
-    Attributes:
-        connection: gets the reply.
-        kind: the type of the request.
-        size: the memory counted until the request is answered. An immediate reply is counted until
-            it is sent.
-        arrived_at: when the request arrived, in microseconds.
-        deadline: when the request times out, unless it is still in the backlog.
-        protocol: the connection's RESP version when the request arrived.
-        is_muted: whether the client wants no reply.
-        requests: how many requests have their replies here, or how many pushes have their place.
-        read: a confirmed read. The reply is computed when it can be sent, since replies
-            take up memory.
-        reply: the encoded reply, once it is known.
-        held: earlier replies that leave together with it; see `Connection.hold`.
-        command: the first request's command; None if the latency is not measured.
-        name: the first request's name in statistics, such as `get` or `client|id`.
-        names: the name of each request in this slot; None while they are all equal.
-        arguments: the call that the slow log would show.
-    """
+    """The place of one reply, or several, in the order of a connection's replies."""
 
     __slots__ = (
         "arguments",
@@ -84,18 +72,31 @@ class ReplySlot:
         self.connection = connection
         self.kind = kind
         self.size = size
+        """The memory counted until the request is answered. An immediate reply is counted until it
+        is sent."""
         self.arrived_at = arrived_at
         self.deadline = deadline
+        """When the request times out, unless it is still in the backlog."""
         self.protocol: RespVersion = connection.state.protocol
+        """The connection's RESP version when the request arrived."""
         self.is_muted = connection.state.muted_requests != 0
+        """Whether the client wants no reply."""
         self.requests = 1
+        """How many requests have their replies here, or how many pushes have their place."""
         self.read: Read | None = None
+        """A confirmed read. The reply is computed when it can be sent, since replies take up
+        memory."""
         self.reply: bytes | None = None
         self.held: bytes | None = None
+        """Earlier replies that leave together with it; see `Connection.hold`."""
         self.command: Definition | None = None
+        """The first request's command; None if the latency is not measured."""
         self.name = ""
+        """The first request's name in statistics, such as `get` or `client|id`."""
         self.names: list[str] | None = None
+        """The name of each request in this slot; None while they are all equal."""
         self.arguments: KeptArguments | None = None
+        """The call that the slow log would show."""
 
     def measure(self, command: Definition, arguments: list[bytes], size: int) -> None:
         """Records the newest request of this slot for the `Meter`; `size` is its memory."""
@@ -124,17 +125,13 @@ class ReplySlot:
 
 
 class Answers:
-    """Collects the answered slots of all connections for the `Meter`.
-
-    Attributes:
-        refused: the client, the command and the limits of each reply that reports an exceeded
-            limit.
-    """
+    """Collects the answered slots of all connections for the `Meter`."""
 
     def __init__(self) -> None:
         self.errors = ErrorCounts()
         self.slots: list[ReplySlot] = []
         self.refused: list[tuple[Connection, str, list[str]]] = []
+        """The client, the command and the limits of each reply that reports an exceeded limit."""
 
     def add(self, slot: ReplySlot, reply: bytes) -> None:
         if slot.kind is not Immediate:
@@ -156,19 +153,7 @@ class Answers:
 
 
 class Connection(ConnectionInput):
-    """One client: its input, the requests under way, and the replies and pushes to send.
-
-    Attributes:
-        answered_at: when it last got an outcome while long commands kept the node busy.
-        served_at: when such an outcome was last a success.
-        backlog: requests that wait for earlier ones, with their slots.
-        running: how many requests of each kind have begun and are not answered.
-        pending_bytes: memory of all unanswered requests.
-        is_writable: whether the client's socket has taken all replies. If not, nothing more begins.
-        written_bytes: the size of the plain writes begun since the last time nothing was running.
-        reserved_bytes: the memory reserved in that period for reads that run with writes.
-        is_gone: the client has disconnected.
-    """
+    """One client: its input, the requests under way, and the replies and pushes to send."""
 
     __slots__ = (
         "_active",
@@ -209,14 +194,22 @@ class Connection(ConnectionInput):
     ) -> None:
         super().__init__(connection_id, limits, addresses, now)
         self.answered_at = 0
+        """When it last got an outcome while long commands kept the node busy."""
         self.served_at: int | None = None
+        """When such an outcome was last a success."""
         self.backlog: deque[tuple[Request, ReplySlot]] = deque()
-        self.running = RunningRequests()
+        """Requests that wait for earlier ones, with their slots."""
+        self.running = _RunningRequests()
         self.written_bytes = 0
+        """The size of the plain writes begun since the last time nothing was running."""
         self.reserved_bytes = 0
+        """The memory reserved in that period for reads that run with writes."""
         self.pending_bytes = 0
+        """Memory of all unanswered requests."""
         self.is_writable = True
+        """Whether the client's socket has taken all replies. If not, nothing more begins."""
         self.is_gone = False
+        """The client has disconnected."""
         # Compiled code reads its own attributes much faster than those of a struct.
         self._max_output_bytes = limits.connection_output_bytes
         self._max_pending = limits.connection_pending
@@ -291,7 +284,6 @@ class Connection(ConnectionInput):
 
     @property
     def has_output(self) -> bool:
-        """Whether there are replies to send."""
         return bool(self._output)
 
     @property
@@ -358,7 +350,6 @@ class Connection(ConnectionInput):
         return len(self.backlog), False
 
     def new_slot(self, request: Request, *, size: int, now: int) -> ReplySlot:
-        """Adds a slot for the reply to a request."""
         slot = ReplySlot(self, type(request), size, now, now + self._timeout_us)
         if self._held:
             slot.held = self._take_held()
@@ -643,3 +634,28 @@ class Connection(ConnectionInput):
         self._unblock(self._output_bytes - self._sendable_bytes)
         self._memory.drop_replies(self._output_bytes)
         self._output_bytes = self._sendable_bytes = 0
+
+
+class _RunningRequests:
+    """Counts the requests that have begun and are not answered, and the kinds that others await."""
+
+    __slots__ = ("operations", "reads", "reads_before_writes", "total", "writes")
+
+    def __init__(self) -> None:
+        self.total = 0
+        self.writes = 0
+        self.reads = 0
+        self.operations = 0
+        self.reads_before_writes = 0
+
+    def add(self, kind: RequestKind, count: int) -> None:
+        """Adds requests that begin, or with a negative count removes answered ones."""
+        self.total += count
+        if kind is Write:
+            self.writes += count
+        elif kind is Read:
+            self.reads += count
+        elif kind is SessionOperation:
+            self.operations += count
+        elif kind is ReadBeforeWrite:
+            self.reads_before_writes += count

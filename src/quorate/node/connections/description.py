@@ -1,4 +1,9 @@
-"""How a connection is named, and described in `CLIENT LIST` and `ACL LOG`."""
+"""A connection's id and name, and its description in `CLIENT LIST` and `ACL LOG`.
+
+An id begins with the id of its node. Behind a balancer, a client may learn an id on one node and
+use it on another, as in `CLIENT TRACKING ... REDIRECT`. There it must not name the connection of
+some other client.
+"""
 
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.errors import RefusedError
@@ -6,6 +11,10 @@ from quorate.node.connections.connection import Connection
 from quorate.protocol.addresses import unix_path
 
 _MAX_NAME_BYTES = 1024  # a name is kept in memory for as long as its connection
+
+_IDS_PER_NODE = 10**10
+_NODES = 100_000
+"""Keeps the ids below 2**53, which is the largest exact integer of JavaScript."""
 
 
 def describe_client(client: Connection, now: int) -> str:
@@ -79,3 +88,12 @@ def printable_name(word: bytes, what: str) -> bytes:
     if any(not 0x21 <= byte <= 0x7E for byte in word):
         raise RefusedError(f"{what} cannot contain spaces, newlines or special characters.")
     return word
+
+
+def first_connection_id(node: int) -> int:
+    return node % _NODES * _IDS_PER_NODE + 1
+
+
+def is_connection_of(node: int, connection_id: int) -> bool:
+    """Whether a node would give out this id."""
+    return 0 <= connection_id - first_connection_id(node) < _IDS_PER_NODE

@@ -1,15 +1,24 @@
-"""The incoming half of a connection: its client, and the requests that are not handled yet.
+"""The incoming half of a connection: its client, the requests not handled yet, and its wait.
 
 A request leaves `unread` when the `Dispatcher` takes it. `Connection` has it from then on.
+
+A `Wait` is the one way in which a connection waits before the node handles its next request. It
+ends at its deadline, when `WaitList.end_soon` reports the awaited event, or when the client
+disconnects. The end of the client's input and a shutdown shorten only the wait for an element,
+which may have no deadline. Apart from that, every request that was read is still answered.
+
+A wait holds up only the requests in `Connection.unread`. Earlier requests have their reply slots
+and continue: in the backlog until they begin, and then under a timeout of their own.
 """
 
 from collections import deque
+from collections.abc import Callable
+from enum import Enum, auto
 from typing import Final
 
 from quorate.kv.table.definition import Definition
-from quorate.node.calls.request_sizes import REQUEST_BYTES, pending_bytes
+from quorate.node.calls.sizes import REQUEST_BYTES, pending_bytes
 from quorate.node.connections.state import AuthState, ConnectionState
-from quorate.node.connections.wait import Wait, WaitReason
 from quorate.node.limits import NodeLimits
 from quorate.wire.resp_parser import RequestParser
 
@@ -21,33 +30,71 @@ NO_RESEND: Final = b"no-resend"
 """Any other client promises that with a name that ends in this word."""
 
 
-class ConnectionInput:
-    """What a node knows of a client and its input.
+class WaitReason(Enum):
+    """What a connection waits for."""
 
-    Attributes:
-        id: never reused while the node runs; see the module `ids`.
-        addresses: the client's address, and the local address that it connected to. Both are
-            `PATH:0` on a Unix socket.
-        descriptor: the file descriptor of its socket; -1 if it has none.
-        opened_at: when it connected, in microseconds.
-        active_at: when it last sent something.
-        command: its last command; None before the first.
-        command_name: the name of that call in statistics.
-        state: what earlier commands have set for later ones.
-        parser: turns the client's bytes into requests.
-        unread: parsed requests that are not handled yet. Their timeouts have not begun.
-        final_reply: sent after all of `unread` is answered, before the connection ends; None while
-            the client may send more.
-        has_input_ended: whether the client has closed its side, or the node reads no more.
-        has_begun_write: whether a plain write has begun since the client last had all its replies.
-        has_filled: whether its last input filled the connection, so that the rest of a pipeline may
-            still be in the socket.
-        is_incomplete: whether only the beginning of a request has arrived.
-        wait: why `unread` is not being handled; None if the connection does not wait.
-        received: how many requests have arrived.
-        auth: belongs to the `Authorizer`.
-        closing: no more requests are taken, and the connection ends when all are answered.
-    """
+    USERS = auto()
+    """A read index, after which this node knows the present users."""
+    LOGIN = auto()
+    """The end of the delay after failed logins."""
+    BACKUP_PIECE = auto()
+    """The next piece of a backup, from the disk."""
+    TURN = auto()
+    """A later turn: the request needs more time than one, or needs the state while it is busy."""
+    REPLY = auto()
+    """The reply to the last request, on which later requests depend."""
+    ELEMENT = auto()
+    """An element for a blocking command (`node.blocking`)."""
+    EARLIER_REPLIES = auto()
+    """The replies to all earlier requests, which have to take effect first."""
+    SUBSCRIPTION = auto()
+    """The confirmations of subscriptions, or the answer to a subscriber's `PING`."""
+    PENALTY = auto()
+    """The end of the pause for a client that has caused too many errors."""
+
+
+_AFTER_REQUEST: Final = (
+    WaitReason.REPLY,
+    WaitReason.ELEMENT,
+    WaitReason.SUBSCRIPTION,
+    WaitReason.PENALTY,
+)
+
+
+class Wait:
+    """One wait of one connection."""
+
+    __slots__ = ("deadline", "input_bytes", "number", "on_end", "on_input_end", "reason")
+
+    def __init__(
+        self,
+        reason: WaitReason,
+        deadline: int | None = None,
+        on_end: Callable[[int], None] | None = None,
+    ) -> None:
+        self.reason = reason
+        self.deadline = deadline
+        """When it ends at the latest; None if it has no timeout of its own."""
+        self.on_end = on_end
+        """Called once with the present time, however the wait ends."""
+        self.on_input_end: Callable[[], None] | None = None
+        """Called if the client's input ends meanwhile."""
+        self.input_bytes = 0
+        """How much more the node reads from the client meanwhile, to see whether it goes."""
+        self.number = 0
+        """Identifies it in the `WaitList`."""
+
+    @property
+    def repeats_request(self) -> bool:
+        """Whether the request that began the wait is not handled yet, and runs again after it.
+
+        That request may then wait again. Otherwise the connection resumes with the next one.
+        """
+        return self.reason not in _AFTER_REQUEST
+
+
+class ConnectionInput:
+    """What a node knows of a client and its input."""
 
     __slots__ = (
         "active_at",
@@ -75,23 +122,40 @@ class ConnectionInput:
         self, connection_id: int, limits: NodeLimits, addresses: tuple[str, str], now: int
     ) -> None:
         self.id = connection_id
+        """Never reused while the node runs; see the module `description`."""
         self.addresses = addresses
+        """The client's address, and the local address that it connected to. Both are `PATH:0` on a
+        Unix socket."""
         self.descriptor = -1
+        """The file descriptor of its socket; -1 if it has none."""
         self.opened_at = self.active_at = now
+        """When it last sent something."""
         self.command: Definition | None = None
+        """Its last command; None before the first."""
         self.command_name = ""
+        """The name of that call in statistics."""
         self.state = ConnectionState()
         self.parser = RequestParser(limits.request)
         self.unread: deque[list[bytes]] = deque()
+        """Parsed requests that are not handled yet. Their timeouts have not begun."""
         self.final_reply: bytes | None = None
+        """Sent after all of `unread` is answered, before the connection ends; None while the client
+        may send more."""
         self.has_input_ended = False
+        """Whether the client has closed its side, or the node reads no more."""
         self.has_begun_write = False
+        """Whether a plain write has begun since the client last had all its replies."""
         self.has_filled = False
+        """Whether its last input filled the connection, so that the rest of a pipeline may still be
+        in the socket."""
         self.is_incomplete = False
+        """Whether only the beginning of a request has arrived."""
         self.wait: Wait | None = None
         self.received = 0
+        """How many requests have arrived."""
         self.auth = AuthState()
         self.closing = False
+        """No more requests are taken, and the connection ends when all are answered."""
 
     @property
     def request_number(self) -> int:

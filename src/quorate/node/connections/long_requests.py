@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.kv.errors import RefusedError
-from quorate.node.calls.request_sizes import pending_bytes
+from quorate.node.calls.sizes import pending_bytes
 from quorate.node.connections.memory import ClientMemory
 from quorate.slices import Slicer, SliceTimer
 from quorate.wire.resp_limits import ARGUMENT_BYTES
@@ -26,12 +26,7 @@ class OutgrownError(RefusedError):
 
 
 class RequestJob:
-    """The job for the first unread request of a connection.
-
-    Attributes:
-        begin: set by the job, and called with `now` after it, to begin the request.
-        grown_bytes: how much longer decoding has made the request; read-only.
-    """
+    """The job for the first unread request of a connection."""
 
     def __init__(
         self,
@@ -41,7 +36,9 @@ class RequestJob:
         timer: SliceTimer | None,
     ) -> None:
         self.begin: Callable[..., None] | None = None
+        """Set by the job, and called with `now` after it, to begin the request."""
         self.grown_bytes = 0
+        """How much longer decoding has made the request; read-only."""
         self._job = job
         self._arguments = arguments
         self._sent_bytes = 0  # computed on first use

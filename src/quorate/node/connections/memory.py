@@ -6,46 +6,49 @@ thousands of connections, each kind needs a limit for all of them too. When such
 clients that take up a part of that memory get nothing more until there is room. A client that makes
 no progress meanwhile is evicted. A slow client that makes progress is not.
 
-There is also one limit on unanswered requests, most of which do not wait for a client. Pushes count
-as replies once they leave their queue (module `pushes`).
+There is also one limit on unanswered requests, most of which do not wait for a client.
+
+Pushes wait in queues, and count as replies once they leave those. Many connections may share the
+bytes of one push, so the node counts those bytes once. A client that falls too far behind loses its
+connection, never a single push: no client sees a gap.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from itertools import takewhile
+from typing import Final
 
-from quorate.node.connections.pushes import Pushes
 from quorate.node.limits import NodeLimits
 from quorate.raft.deadlines import earliest
 
+_PUSH_BYTES: Final = 120
+"""The memory of a push beside its bytes."""
+_REFERENCE_BYTES: Final = 10
+"""The memory of a push in each queue."""
+_DROPPED_AT_A_TIME: Final = 25_000
+_DISCONNECT_COST: Final = 100
+"""Closing a connection takes about as long as dropping this many pushes."""
+
 
 class _Unsent:
-    """Replies that a client's socket has not taken.
-
-    Attributes:
-        size: their size in bytes.
-        since: when the size last became smaller, in microseconds.
-    """
+    """Replies that a client's socket has not taken."""
 
     def __init__(self, size: int, since: int) -> None:
         self.size = size
         self.since = since
+        """When the size last became smaller, in microseconds."""
 
 
 class ClientMemory:
-    """Counts the memory that clients take up, by connection id.
-
-    Attributes:
-        pending_bytes: the memory of all unanswered requests. Callers update this and
-            `new_reply_bytes` directly, because both change with every request.
-        new_reply_bytes: the size of the replies that went to their sockets at once in this turn.
-        pushes: the pushes that wait.
-    """
+    """Counts the memory that clients take up, by connection id."""
 
     def __init__(self, limits: NodeLimits) -> None:
         self.pushes = Pushes(limits)
         self.set_limits(limits)
         self.pending_bytes = 0
+        """The memory of all unanswered requests. Callers update this and `new_reply_bytes`
+        directly, because both change with every request."""
         self.new_reply_bytes = 0
+        """The size of the replies that went to their sockets at once in this turn."""
         self._reply_bytes = 0
         self._blocked_bytes = 0
         self._handed_out = 0
@@ -260,3 +263,99 @@ class ClientMemory:
         if self._preferred is not None:
             due = earliest(due, self._preferred_progress_at)
         return None if due is None else due + self._limits.stalled_client_us
+
+
+class _PushQueue:
+    """The pushes of one connection, oldest first."""
+
+    def __init__(self) -> None:
+        self.messages: deque[bytes] = deque()
+        self.size = 0
+        """Their memory, as if no other connection shared them."""
+
+
+class Pushes:
+    """The queues of all connections of one node, by connection id. Attributes are read-only."""
+
+    def __init__(self, limits: NodeLimits) -> None:
+        self.size = 0
+        """The memory of all queues."""
+        self.due: OrderedDict[int, None] = OrderedDict()
+        """The connections that may be able to send pushes, in the order in which they are
+        served."""
+        self.has_overflowed = False
+        """Whether `take_overflowed` has to be called."""
+        self._connection_bytes = limits.connection_push_bytes
+        self._node_bytes = limits.node_push_bytes
+        self._queues: dict[int, _PushQueue] = {}
+        self._references: dict[int, int] = {}  # by the id of the bytes
+
+    def set_limits(self, limits: NodeLimits) -> None:
+        self._node_bytes = limits.node_push_bytes
+
+    def size_of(self, connection: int) -> int:
+        queue = self._queues.get(connection)
+        return 0 if queue is None else queue.size
+
+    def add(self, connection: int, message: bytes) -> None:
+        queue = self._queues.get(connection)
+        if queue is None:
+            queue = self._queues[connection] = _PushQueue()
+        queue.messages.append(message)
+        queue.size += _PUSH_BYTES + len(message)
+        key = id(message)
+        references = self._references.get(key, 0)
+        self._references[key] = references + 1
+        self.size += _REFERENCE_BYTES + (0 if references else _PUSH_BYTES + len(message))
+        if self.size > self._node_bytes or self._is_behind(queue):
+            self.has_overflowed = True
+
+    def take(self, connection: int) -> bytes:
+        """Removes and returns the oldest push of a connection."""
+        queue = self._queues[connection]
+        message = queue.messages.popleft()
+        queue.size -= _PUSH_BYTES + len(message)
+        if not queue.size:
+            del self._queues[connection]
+            self.due.pop(connection, None)
+        key = id(message)
+        references = self._references.pop(key) - 1
+        if references:
+            self._references[key] = references
+        self.size -= _REFERENCE_BYTES + (0 if references else _PUSH_BYTES + len(message))
+        return message
+
+    def schedule(self, connection: int) -> None:
+        self.due[connection] = None
+
+    def take_due(self) -> int:
+        return self.due.popitem(last=False)[0]
+
+    def drop(self, connection: int) -> None:
+        """Drops the pushes of a connection that has ended."""
+        while connection in self._queues:
+            self.take(connection)
+
+    def take_overflowed(self) -> list[int]:
+        """Drops the queues above their limit, and the longest ones while the node is above its own.
+
+        Returns:
+            Their connections, which the caller has to close at once. If many have overflowed,
+            `has_overflowed` stays true for the rest.
+        """
+        overflowed: list[int] = []
+        dropped = 0
+        for connection in sorted(self._queues, key=self.size_of, reverse=True):
+            if dropped >= _DROPPED_AT_A_TIME:
+                return overflowed
+            queue = self._queues[connection]
+            if self.size > self._node_bytes or self._is_behind(queue):
+                dropped += _DISCONNECT_COST + len(queue.messages)
+                self.drop(connection)
+                overflowed.append(connection)
+        self.has_overflowed = False
+        return overflowed
+
+    def _is_behind(self, queue: _PushQueue) -> bool:
+        """The oldest push does not count, so that one of any size can be sent."""
+        return queue.size - len(queue.messages[0]) > self._connection_bytes

@@ -39,32 +39,28 @@ def is_local(command: Definition, arguments: list[bytes]) -> bool:
 
 
 class Queue:
-    """The commands since `MULTI`.
-
-    Attributes:
-        is_supported: whether the cluster has transactions.
-        calls: the commands.
-        size: memory of the commands while they are executed.
-        local_bytes: the part of `size` that belongs to `local_calls`.
-        failure: why `EXEC` will refuse the transaction; empty if it will not.
-        local_calls: position, database and arguments of the commands that this node executes alone.
-        uses_users: whether one of the `local_calls` logs in or shows users.
-        selected: the database of the last `SELECT`; None if there was no change of database.
-    """
+    """The commands since `MULTI`."""
 
     def __init__(self, *, is_supported: bool, failure: str = "") -> None:
         self.is_supported = is_supported
+        """Whether the cluster has transactions."""
         self.calls = EncodedCalls()
         self.size = 0
+        """Memory of the commands while they are executed."""
         self.local_bytes = 0
+        """The part of `size` that belongs to `local_calls`."""
         self.failure = failure
+        """Why `EXEC` will refuse the transaction; empty if it will not."""
         self.local_calls: list[tuple[int, int | None, list[bytes]]] = []
+        """Position, database and arguments of the commands that this node executes alone."""
         self.uses_users = False
+        """Whether one of the `local_calls` logs in or shows users."""
         self.selected: int | None = None
+        """The database of the last `SELECT`; None if there was no change of database."""
 
     @property
     def has_local_part(self) -> bool:
-        """Whether this node executes a part itself (`commands.connection.transactions`)."""
+        """Whether this node executes a part itself (`commands.transactions`)."""
         return bool(self.local_calls) or self.selected is not None
 
     def database_or(self, database: int | None) -> int | None:
@@ -79,20 +75,16 @@ class Queue:
 
 
 class TransactionState:
-    """What the transaction commands of a connection have set.
-
-    Attributes:
-        queue: the open transaction, if any.
-        watched: the watched keys, by database and key.
-        size: memory of the queue and the watched keys while the transaction is executed.
-        has_lost_watch: whether a `WATCH` had no answer, so that `EXEC` must not execute anything.
-    """
+    """What the transaction commands of a connection have set."""
 
     def __init__(self) -> None:
         self.queue: Queue | None = None
         self.watched: dict[tuple[int, bytes], Watched] = {}
+        """The watched keys, by database and key."""
         self.size = 0
+        """Memory of the queue and the watched keys while the transaction is executed."""
         self.has_lost_watch = False
+        """Whether a `WATCH` had no answer, so that `EXEC` must not execute anything."""
 
     @property
     def length(self) -> int:

@@ -17,33 +17,7 @@ _SOURCE_BYTES: Final = 600
 
 
 class Waiter:
-    """A call that has no reply yet.
-
-    Args:
-        size: the memory of the call.
-        since: when it began to wait, in microseconds.
-        deadline: when it times out; None if it never does.
-        wants_ticket: whether the client makes the attempts itself (`QUORATE.AWAIT`).
-
-    Attributes:
-        sources: where it waits, each once.
-        size: its memory, including that of its queues.
-        rank: its place in every queue.
-        is_muted: whether the client wants no reply.
-        slot: that of its read under way; None if there is none, or if that read found nothing.
-        is_queued: whether it is in its queues.
-        is_new: whether it has had neither a read index nor an attempt yet.
-        is_due: whether it has to be executed, whatever its sources hold.
-        was_empty: whether all sources were empty at one instant since it arrived. Only then is
-            nil a true reply.
-        ticket: that of its attempt in flight; 0 if there is none.
-        attempted_at: when that attempt began.
-        is_speculating: whether that attempt follows a push, after the call had found nothing.
-        is_ending: whether it takes `last_reply` unless the attempt in flight finds something.
-        last_reply: encoded; empty if the connection is closed without a reply.
-        is_closing: whether the connection ends with this call.
-        on_finish: called after the reply.
-    """
+    """A call that has no reply yet."""
 
     __slots__ = (
         "arguments",
@@ -88,22 +62,37 @@ class Waiter:
         self.database = connection.state.database or 0
         self.set_call(arguments, demand)
         self.size = size + _SOURCE_BYTES * len(self.sources)
+        """Its memory, including that of its queues."""
         self.rank = (since, 0)
+        """Its place in every queue."""
         self.deadline = deadline
+        """None if it never times out."""
         self.wants_ticket = wants_ticket
+        """Whether the client makes the attempts itself (`QUORATE.AWAIT`)."""
         self.is_muted = connection.state.muted_requests != 0
         self.slot: ReplySlot | None = None
+        """That of its read under way; None if there is none, or if that read found nothing."""
         self.is_queued = False
         self.is_new = False
+        """Whether it has had neither a read index nor an attempt yet."""
         self.is_due = False
+        """Whether it has to be executed, whatever its sources hold."""
         self.was_empty = False
+        """Whether all sources were empty at one instant since it arrived. Only then is nil a true
+        reply."""
         self.ticket = 0
+        """That of its attempt in flight (`blocking.claims`); 0 if there is none."""
         self.attempted_at = 0
         self.is_speculating = False
+        """Whether that attempt follows a push, after the call had found nothing."""
         self.is_ending = False
+        """Whether it takes `last_reply` unless the attempt in flight finds something."""
         self.last_reply = encode_null_array(connection.state.protocol)
+        """Encoded; empty if the connection is closed without a reply."""
         self.is_closing = False
+        """Whether the connection ends with this call."""
         self.on_finish: Callable[[], None] | None = None
+        """Called after the reply."""
 
     def set_call(self, arguments: list[bytes], demand: Demand) -> None:
         """Sets what the waiter executes, while it is in no queue."""

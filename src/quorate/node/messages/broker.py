@@ -3,6 +3,10 @@
 Its one promise: between its confirmation and its end, a subscription gets every message, in the
 order of the log. Wherever the node cannot keep that, it closes the connection, so that the client
 subscribes again and knows that it may have missed something.
+
+A Sentinel client such as Jedis subscribes on every sentinel, and changes its master only for the
+message `+switch-master`. Each node names itself as the master (`commands.sentinel`). So when a node
+has lost its subscribers, each other node sends that message to its own ones, without the log.
 """
 
 from collections.abc import Sequence
@@ -10,27 +14,28 @@ from functools import partial
 from typing import Final
 
 from quorate.kv.data.events.records import Event, MessagesDropped, Published, SubscribersCounted
-from quorate.node.auth.known_users import KnownUsers
-from quorate.node.calls.results import READ_UNAVAILABLE
+from quorate.kv.data.events.subscribers import CHANNEL
+from quorate.node.calls.replies import READ_UNAVAILABLE
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.wait import Wait, WaitReason
-from quorate.node.messages.absent_nodes import AbsentNodes
-from quorate.node.messages.delivery import MessageDelivery
-from quorate.node.messages.master_switch import SWITCH_TOPIC, master_switch
-from quorate.node.messages.subscriber import (
+from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.logins.logins import KnownUsers
+from quorate.node.messages.delivery import (
+    MessageDelivery,
     Subscriber,
     SubscriptionChange,
     final_changes,
     requested_changes,
 )
-from quorate.node.messages.subscriber_counts import CountWriter
+from quorate.node.messages.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.addresses import parse_address
 from quorate.protocol.levels import Since
+from quorate.raft.configuration import NodeId
 from quorate.wire.resp_reply import encode_error
 
 MAX_UNCONFIRMED: Final = 1_000
@@ -46,6 +51,11 @@ TABLE_FULL: Final = encode_error(
     "ERR",
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
+
+SERVICE: Final = b"mymaster"
+"""The name of a master that Redis's documentation and most configurations use."""
+_SWITCH_CHANNEL: Final = b"+switch-master"
+_SWITCH_TOPIC: Final = CHANNEL + _SWITCH_CHANNEL
 
 
 class Broker(NodePart):
@@ -212,8 +222,8 @@ class Broker(NodePart):
             self._counts.counted(event, now)
         else:
             self._absent.counted(event)
-            if event.has_dropped and self._delivery.count(SWITCH_TOPIC):
-                message = master_switch(self._overview, event.node)
+            if event.has_dropped and self._delivery.count(_SWITCH_TOPIC):
+                message = _master_switch(self._overview, event.node)
                 if message is not None:
                     self._delivery.add_message(message)
         if event.exceeded_bytes:
@@ -296,3 +306,15 @@ class Broker(NodePart):
         for subscriber in [*self._subscribers.values()]:
             if subscriber.topics and not subscriber.may_stay(users):
                 self._close(subscriber, now)
+
+
+def _master_switch(overview: Overview, lost: int) -> Published | None:
+    """Returns the message that names this node in place of another; None if it names no master."""
+    new = overview.master_address
+    if new is None:
+        return None
+    old = overview.client_address(NodeId(lost)) or new
+    words = [str(word) for address in (old, new) for word in parse_address(address)]
+    return Published(
+        _SWITCH_CHANNEL, b"%b %b" % (SERVICE, " ".join(words).encode()), [_SWITCH_TOPIC]
+    )

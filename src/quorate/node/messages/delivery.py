@@ -1,4 +1,4 @@
-"""Distributes messages to the subscribers of this node, in the order of the log.
+"""The subscribers of this node, and the distribution of messages to them in the log's order.
 
 One entry may bring 100,000 messages, and one message may have 10,000 subscribers. So messages wait
 in one queue, and each call of `advance` does a bounded part of the work. Confirmations and barriers
@@ -6,14 +6,18 @@ wait in that queue too, which gives each an exact place among the messages.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from quorate.kv.acl.users import ANONYMOUS, User, Users
 from quorate.kv.data.events.records import Published
-from quorate.kv.data.events.subscribers import PATTERN
-from quorate.node.messages.subscriber import PREFIXES, Subscriber
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
+from quorate.node.connections.connection import Connection
 from quorate.node.monitoring.meter import SubscriptionFigures
 from quorate.wire.resp_reply import RespVersion, encode_push
+
+PREFIXES: Final = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
+"""What precedes `subscribe`, `unsubscribe` and `message`, by kind of topic."""
 
 PUSHES_AT_A_TIME: Final = 2_500
 """The work of one `advance`. Other work is counted as the pushes that take about as long."""
@@ -21,26 +25,129 @@ _MESSAGE_COST: Final = 4
 _ENCODED_BYTES_PER_PUSH: Final = 2_048
 _JOINED_BYTES: Final = 16 * 1024
 """Consecutive messages of one topic become one push up to this size."""
-_NO_SUBSCRIBERS: Final[dict[Subscriber, None]] = {}
-
 Action = Callable[[int], int]
 """Takes the present time, and returns how many pushes it has made."""
 
 
+class Subscriber:
+    """A connection from its first subscription command until its end or `RESET`."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.topics: dict[bytes, None] = {}
+        """Its confirmed subscriptions; read-only."""
+        self.size = 0
+        """Their computed memory, as if it shared none; read-only."""
+        self.unconfirmed = 0
+        """How many confirmations, and answers to `PING`, its connection waits for."""
+        self.has_ended = False
+        """Whether it gets nothing more. Its topics stay until the cluster has the counts."""
+        self._state = connection.state  # `RESET` gives the connection another one
+        self._counts = self._state.subscriptions = dict.fromkeys(PREFIXES, 0)
+        self._checked_user: User | None = None
+
+    def add(self, topic: bytes) -> None:
+        self.topics[topic] = None
+        self.size += row_bytes(topic, 1)
+        self._counts[topic[:1]] += 1
+        self._state.is_subscribed = True
+
+    def remove(self, topic: bytes) -> None:
+        del self.topics[topic]
+        self.size -= row_bytes(topic, 1)
+        self._counts[topic[:1]] -= 1
+        self._state.is_subscribed = bool(self.topics)
+
+    def names(self, kind: bytes) -> list[bytes]:
+        """Returns the names of its topics of one kind."""
+        return [topic[1:] for topic in self.topics if topic.startswith(kind)]
+
+    def confirm(self, change: "SubscriptionChange") -> None:
+        """Pushes the confirmation of a change. As in Redis, shard channels are counted apart."""
+        kind, counts = change.kind, self._counts
+        count = counts[kind] if kind == SHARD_CHANNEL else counts[CHANNEL] + counts[PATTERN]
+        word = PREFIXES[kind] + (b"subscribe" if change.joins else b"unsubscribe")
+        self.connection.push(encode_push([word, change.name, count], self._state.protocol))
+
+    def may_join(self, topic: bytes, users: Users) -> bool:
+        """Whether its user has the permission for a channel or pattern."""
+        user = self._user(users)
+        return user is not None and _allows(user, topic)
+
+    def may_stay(self, users: Users) -> bool:
+        """Whether its user has the permissions for all of its subscriptions."""
+        user = self._user(users)
+        if user is None:
+            return False
+        if user.has_all_channels or user == self._checked_user:
+            return True
+        self._checked_user = user
+        return all(_allows(user, topic) for topic in self.topics)
+
+    def _user(self, users: Users) -> User | None:
+        login = self._state.login
+        return users.by_id.get(ANONYMOUS if login is None else login.user)
+
+
+def _allows(user: User, topic: bytes) -> bool:
+    name, is_pattern = topic[1:], topic.startswith(PATTERN)
+    return any(each.allows_channel(name, is_pattern=is_pattern) for each in user.selectors)
+
+
+class SubscriptionChange:
+    """A subscriber joins or leaves one topic."""
+
+    def __init__(
+        self,
+        subscriber: Subscriber,
+        kind: bytes,
+        name: bytes | None,
+        *,
+        joins: bool,
+        is_requested: bool = True,
+    ) -> None:
+        self.subscriber = subscriber
+        self.kind = kind
+        self.name = name
+        """None if it leaves all topics of a kind, and has none."""
+        self.topic = b"" if name is None else kind + name
+        self.joins = joins
+        self.is_requested = is_requested
+        """Whether the client has asked for it. If not, the subscriber has ended."""
+
+
+def requested_changes(
+    subscriber: Subscriber, kind: bytes, names: Sequence[bytes | None], *, joins: bool
+) -> Iterator[SubscriptionChange]:
+    """Yields the changes of one command, until the subscriber ends."""
+    for name in names:
+        if subscriber.has_ended:
+            return
+        yield SubscriptionChange(subscriber, kind, name, joins=joins)
+
+
+def final_changes(subscriber: Subscriber) -> Iterator[SubscriptionChange]:
+    """Yields the changes by which a subscriber leaves the topics that it has at the first one."""
+    for topic in [*subscriber.topics]:
+        yield leaving(subscriber, topic)
+
+
+def leaving(subscriber: Subscriber, topic: bytes) -> SubscriptionChange:
+    """Returns the change by which a subscriber that has ended leaves a topic."""
+    return SubscriptionChange(subscriber, topic[:1], topic[1:], joins=False, is_requested=False)
+
+
+_NO_SUBSCRIBERS: Final[dict[Subscriber, None]] = {}
+
+
 class MessageDelivery:
-    """The subscribers of one node by topic, and the messages that are on their way to them.
-
-    Args:
-        figures: gets the numbers of topics, subscribers and messages.
-
-    Attributes:
-        subscribers: by topic. Only an `Action` may change it, through `join` and `leave`.
-        waiting_bytes: the memory of the messages in the queue; read-only.
-    """
+    """The subscribers of one node by topic, and the messages that are on their way to them."""
 
     def __init__(self, figures: SubscriptionFigures) -> None:
         self.subscribers: dict[bytes, dict[Subscriber, None]] = {}
+        """By topic. Only an `Action` may change it, through `join` and `leave`."""
         self.waiting_bytes = 0
+        """The memory of the messages in the queue; read-only."""
         self._figures = figures
         # Where subscribers have ended and not left yet: the others. They leave behind the backlog.
         self._remaining: dict[bytes, dict[Subscriber, None]] = {}

@@ -1,4 +1,4 @@
-"""Keeps this node's rows in the replicated table equal to its subscribers.
+"""Keeps the replicated table of subscriber counts true. It has a row for each node and topic.
 
 Changes of subscriptions go into the log in batches. A batch takes effect when this node applies it,
 in its place among the messages. So a subscriber gets every message behind its confirmation, and
@@ -11,6 +11,10 @@ closed before it has taken the reserve for others too.
 
 Rows hold absolute numbers. While the node has no subscriber, a write replaces all of its rows: any
 that exist are left from an earlier process, or from subscribers that were closed.
+
+The leader drops the rows of nodes that are silent or have left the cluster, or their subscribers
+would be counted for ever. A node that is merely slow applies that entry sooner or later, and then
+closes its subscribers.
 """
 
 from collections import deque
@@ -20,13 +24,14 @@ from typing import Final
 
 from quorate.kv.data.events.records import SubscribersCounted
 from quorate.kv.formats.entries import encode_request
-from quorate.kv.formats.subscriptions import CountSubscribers
+from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.messages.delivery import MessageDelivery
-from quorate.node.messages.subscriber import Subscriber, SubscriptionChange, leaving
-from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
+from quorate.node.messages.delivery import MessageDelivery, Subscriber, SubscriptionChange, leaving
+from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
 from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.replies import Reply
+from quorate.raft.configuration import NodeId
+from quorate.raft.server_state import ServerState
 
 MAX_BATCH_CHANGES: Final = 1_000
 MAX_BATCH_BYTES: Final = 256 * 1024
@@ -35,39 +40,32 @@ MAX_BATCHES: Final = 32
 OnChange = Callable[[SubscriptionChange, bool, int], None]
 """Takes a change that has taken effect, whether the table has refused it, and the present time."""
 
+SILENT_ELECTION_TIMEOUTS: Final = 2
+_CHECK_PERIOD_US: Final = 100_000
+
 
 class _Batch:
-    """Changes on their way through the log and the queue of messages.
-
-    Attributes:
-        write: None if no count changes.
-        slot: gets the outcome of the write, unless that only drops stale rows.
-        refused: the topics for which the table had no room.
-        is_full: whether it has reached a limit on its size.
-    """
+    """Changes on their way through the log and the queue of messages."""
 
     def __init__(self, changes: list[SubscriptionChange]) -> None:
         self.changes = changes
         size = sum(len(change.topic) for change in changes)
         self.is_full = len(changes) >= MAX_BATCH_CHANGES or size >= MAX_BATCH_BYTES
         self.write: CountSubscribers | None = None
+        """None if no count changes."""
         self.slot: ReplySlot | None = None
+        """Gets the outcome of the write, unless that only drops stale rows."""
         self.refused: frozenset[bytes] = frozenset()
+        """The topics for which the table had no room."""
 
 
 class CountWriter:
     """Writes the counts of one node.
 
     Args:
-        node: the id of this node.
-        pending: takes the writes.
-        delivery: has the subscribers, and orders the changes among the messages.
         on_change: called for each change, in order.
         on_loss: called with the present time if messages may have been missed. It has to end the
             subscribers and call `reset`.
-
-    Attributes:
-        are_stale: whether the table may have rows of this node that match no subscribers.
     """
 
     def __init__(
@@ -80,6 +78,7 @@ class CountWriter:
         on_loss: Callable[[int], None],
     ) -> None:
         self.are_stale = False
+        """Whether the table may have rows of this node that match no subscribers."""
         self._node = node
         self._process = pending.own_session.process
         self._pending = pending
@@ -235,3 +234,43 @@ class CountWriter:
                 del self._joined[subscriber, topic]
             self._on_change(change, is_refused, now)
         return len(batch.changes)
+
+
+class AbsentNodes:
+    """Watches the other nodes that have rows. It needs no deadline: a leader has heartbeats."""
+
+    def __init__(self, raft: ServerState, writes: NodeWrites, election_timeout_us: int) -> None:
+        self.since: dict[int, int] = {}
+        """`NodeRows.since` of those nodes, by id; read-only."""
+        self._raft = raft
+        self._writes = writes
+        self._silent_us = SILENT_ELECTION_TIMEOUTS * election_timeout_us
+        self._proposed: set[int] = set()
+        self._check_at = 0
+
+    def counted(self, event: SubscribersCounted) -> None:
+        """Notes a change of another node's rows."""
+        if event.since:
+            self.since[event.node] = event.since
+        else:
+            self.since.pop(event.node, None)
+
+    def clear(self) -> None:
+        self.since.clear()
+
+    def advance(self, now: int) -> None:
+        raft = self._raft
+        if now < self._check_at or not raft.is_leader or raft.handles_large_entry:
+            return
+        self._check_at = now + _CHECK_PERIOD_US
+        followers = raft.followers
+        for node, since in self.since.items():
+            follower = followers.get(NodeId(node))
+            is_absent = follower is None or follower.silent_us >= self._silent_us
+            if is_absent and node not in self._proposed:
+                self._proposed.add(node)
+                write = encode_request(DropSubscribers(node, since))
+                self._writes.add(write, partial(self._answered, node), now)
+
+    def _answered(self, node: int, _reply: Reply, _now: int) -> None:
+        self._proposed.remove(node)

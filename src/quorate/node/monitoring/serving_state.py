@@ -1,4 +1,4 @@
-"""Why a node does not serve its data, and the admin request that ends a quarantine."""
+"""Why a node does not serve its data, and the request that ends a quarantine."""
 
 from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.status import Quarantine
@@ -9,25 +9,19 @@ NOT_REMOVED = "not now: this node has not learned that it was removed from the c
 
 
 class ServingState:
-    """What keeps one node from serving. Only the node and its `ServingWatch` set the attributes.
-
-    Args:
-        data_id: identifies the node's data directory.
-
-    Attributes:
-        quarantine: why its state may be wrong; None if nothing suggests that.
-        was_removed: whether it was removed from the cluster permanently.
-        is_unconfirmed: whether reads through it time out.
-        is_far_behind: whether it lacks what a majority applied long ago; see `replica.pace`.
-        is_healing_requested: whether the driver has to end the node, and to set its files aside.
-    """
+    """What keeps one node from serving. Only `node.serving` sets the attributes."""
 
     def __init__(self, data_id: str) -> None:
         self.quarantine: Quarantine | None = None
+        """Why its state may be wrong; None if nothing suggests that."""
         self.was_removed = False
+        """Whether it was removed from the cluster permanently."""
         self.is_unconfirmed = False
+        """Whether reads through it time out."""
         self.is_far_behind = False
-        self.is_healing_requested = False
+        """Whether it lacks what a majority applied long ago; see `replica.pace`."""
+        self.is_healing_ordered = False
+        """Whether the driver has to end the node, and to set its files aside."""
         self._data_id = data_id
 
     @property

@@ -1,1 +1,1 @@
-"""Requests that need other nodes, from their submission to their reply."""
+"""A request from its parsing, through its submission, to its outcome or its timeout."""

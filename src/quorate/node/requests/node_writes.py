@@ -15,8 +15,7 @@ from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import decode_reply
 from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.requests.own_session import OwnSession, SessionUse
-from quorate.node.requests.records import PendingWrite
+from quorate.node.requests.own_session import OwnSession, PendingWrite, SessionUse
 from quorate.node.turn import TicketHolder
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.replica.outcomes import Report
@@ -40,19 +39,11 @@ def _unchanged(reply: bytes, _protocol: RespVersion) -> bytes:
 
 
 class NodeWrites(TicketHolder):
-    """Executes each write once, in the order of `add`. Each caller bounds the writes that it adds.
-
-    Args:
-        first_session: the session of the node's plain connections.
-        no_client: a closed connection, to which the slots of the writes belong.
-
-    Attributes:
-        session: carries the writes. It is driven only while some are unanswered.
-        unanswered: the writes without an outcome; read-only.
-    """
+    """Executes each write once, in the order of `add`. Each caller bounds its own writes."""
 
     def __init__(self, first_session: OwnSession, no_client: Connection) -> None:
         self.session = first_session.sibling(SessionUse.NODE_WRITES, _unchanged)
+        """Carries the writes. It is driven only while some are unanswered."""
         self.unanswered: dict[ReplySlot, OnReply] = {}
         self._no_client = no_client
 

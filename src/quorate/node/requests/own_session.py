@@ -25,10 +25,10 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.codec.crc32c import value as crc32c
-from quorate.node.calls.results import UNKNOWN, EncodeReply, encode_write_reply
+from quorate.kv.reads import Query
+from quorate.node.calls.replies import UNKNOWN, EncodeReply, encode_write_reply
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.records import PendingWrite, SubmittedWrites
 from quorate.node.turn import TicketHolder
 from quorate.raft.configuration import NodeId
 from quorate.replica.outcomes import Completed, NotProposed, Report
@@ -36,6 +36,43 @@ from quorate.replica.outcomes import Completed, NotProposed, Report
 _MAX_SUBMISSION_BYTES: Final = 1024 * 1024
 _INCARNATIONS_PER_BOOT = 1 << 20
 _NODE_BITS = 31
+
+
+class PendingWrite:
+    """Writes of one plain connection that arrived together. They are submitted together."""
+
+    __slots__ = ("author", "commands", "replies", "seq", "slot", "submissions")
+
+    def __init__(self, slot: ReplySlot, commands: list[bytes]) -> None:
+        self.slot = slot
+        self.commands = commands
+        self.seq = 0
+        """Number of the first command in the session; 0 before it has one."""
+        self.submissions = 0
+        """How many submissions may have put the commands into a log."""
+        self.replies: tuple[bytes, ...] = ()
+        """The replies known so far, to the first commands."""
+        self.author: Query | None = None
+        """The `Write.author` of all commands."""
+
+    @property
+    def first_unanswered(self) -> int:
+        """The number of the first command without a known reply."""
+        return self.seq + len(self.replies)
+
+
+class SubmittedWrites:
+    """One submission of consecutive writes; without writes, it opens or renews the session."""
+
+    def __init__(
+        self, session: int, epoch: int, first_seq: int, writes: tuple[PendingWrite, ...]
+    ) -> None:
+        self.session = session
+        self.epoch = epoch
+        """Increases whenever the session submits all unanswered writes again."""
+        self.first_seq = first_seq
+        """Number of the first command. Earlier commands of the first write are answered."""
+        self.writes = writes
 
 
 class SessionUse(enum.Enum):
@@ -49,18 +86,12 @@ class OwnSession(TicketHolder):
     """Numbers, submits and repeats the writes of plain connections.
 
     Args:
-        node: id of this node.
         boot: how often this node has started. Sessions of later boots have greater incarnations.
-        limits: give the size of the window and the delays of retries.
         data_id: identifies the data directory, where boots are counted. A node that returns with
             another directory owns different sessions.
-        encode_reply: turns a reply of the state machine into one for the client.
         started_s: when the process started, in seconds. After a directory was restored from a
             backup, a boot may repeat; its session must not be taken for the earlier one, or a new
             write would get the reply to an old one.
-
-    Attributes:
-        process: tells this process of the node from all others.
     """
 
     def __init__(
@@ -79,6 +110,7 @@ class OwnSession(TicketHolder):
             _INCARNATIONS_PER_BOOT // 2
         )
         self.process = f"{self._owner}/{self._incarnation}".encode()
+        """Tells this process of the node from all others."""
         self._limits = limits
         self._session: int | None = None
         self._opening = False

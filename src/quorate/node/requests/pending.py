@@ -11,6 +11,7 @@ from typing import Final
 from quorate.kv.data.events.records import Event, WorkMeasured
 from quorate.kv.reads import Query
 from quorate.kv.work import TOO_MUCH_WORK
+from quorate.node.calls.replies import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.calls.requests import (
     Read,
     ReadBeforeWrite,
@@ -18,17 +19,14 @@ from quorate.node.calls.requests import (
     SessionOperation,
     Write,
 )
-from quorate.node.calls.results import BEHIND_TOO_MUCH_WORK, NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Answers, Connection, ReplySlot
-from quorate.node.requests.held_writes import HeldWrites
+from quorate.node.requests.delayed_writes import HeldWrites, SlowWrites
 from quorate.node.requests.node_writes import NodeWrites
-from quorate.node.requests.own_session import OwnSession
-from quorate.node.requests.reads_with_writes import PendingRead, PendingReads
-from quorate.node.requests.records import PendingRelay, PendingWrite
-from quorate.node.requests.relayed import Relays
+from quorate.node.requests.own_session import OwnSession, PendingWrite
+from quorate.node.requests.reads import PendingRead, PendingReads
+from quorate.node.requests.relayed import PendingRelay, Relays
 from quorate.node.requests.session_requests import PendingOperation, SessionOperations
-from quorate.node.requests.slow_writes import SlowWrites
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.raft.deadlines import earliest

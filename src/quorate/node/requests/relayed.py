@@ -67,3 +67,10 @@ class Relays(NodePart):
         """Returns the slots that got their reply since the last call."""
         settled, self._settled = self._settled, []
         return settled
+
+
+class PendingRelay:
+    """A command that another member is to answer."""
+
+    def __init__(self, ticket: int) -> None:
+        self.ticket = ticket

@@ -22,8 +22,8 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.writes import other_encoding
+from quorate.node.calls.replies import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.node.calls.requests import SessionOperation
-from quorate.node.calls.results import UNKNOWN, encode_batch_result, encode_operation_result
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.turn import TicketHolder
@@ -35,16 +35,7 @@ _OF_ONE_SUBMISSION = (Refusal.SESSION_EXPIRED, Refusal.BEYOND_WINDOW)
 
 
 class PendingOperation:
-    """An operation without an answer.
-
-    Attributes:
-        slot: gets the reply.
-        operation: what is submitted.
-        has_two_encodings: whether the write's other encoding is still to be tried after a mismatch.
-        batch_errors: the replies to the refused commands of a batch, by position.
-        submissions: how many submissions may have put it into a log.
-        ticket: identifies the submission under way; 0 if there is none.
-    """
+    """An operation without an answer."""
 
     __slots__ = ("batch_errors", "has_two_encodings", "operation", "slot", "submissions", "ticket")
 
@@ -52,9 +43,12 @@ class PendingOperation:
         self.slot = slot
         self.operation = request.operation
         self.has_two_encodings = request.has_two_encodings
+        """Whether the write's other encoding is still to be tried after a mismatch."""
         self.batch_errors = request.batch_errors
         self.submissions = 0
+        """How many submissions may have put it into a log."""
         self.ticket = 0
+        """Identifies the submission under way; 0 if there is none."""
 
 
 class SessionOperations(TicketHolder):

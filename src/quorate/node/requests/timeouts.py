@@ -4,8 +4,8 @@ A request times out after `command_timeout_us` without an outcome. The timeout s
 request begins, so that a long pipeline gets the time it needs. It restarts while large data is in
 transit, and while long commands keep the node busy. On a busy node, a plain write in the log gets
 only half a timeout more if its client may resend it, as redis-py does after 5 s of silence. That
-also holds for a read that runs with such a write, and for the cases in `held_writes`. A node that
-is far behind extends no timeout.
+also holds for a read that runs with such a write, and for the cases in `delayed_writes`. A node
+that is far behind extends no timeout.
 """
 
 from operator import attrgetter
@@ -13,10 +13,11 @@ from operator import attrgetter
 from quorate.node.calls.requests import ReadBeforeWrite, Write
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
-from quorate.node.parsing.parser import Parser
-from quorate.node.requests.held_writes import has_muted_write, may_write_twice
+from quorate.node.requests.delayed_writes import has_muted_write, may_write_twice
+from quorate.node.requests.own_session import PendingWrite
+from quorate.node.requests.parser import Parser
 from quorate.node.requests.pending import NO_CLIENT, PendingRequest, PendingRequests
-from quorate.node.requests.records import PendingRelay, PendingWrite
+from quorate.node.requests.relayed import PendingRelay
 from quorate.node.requests.session_requests import PendingOperation
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since

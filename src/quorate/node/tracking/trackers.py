@@ -1,20 +1,31 @@
-"""The trackers of one node: turns the machine's events about keys into invalidations."""
+"""The trackers of one node: turns the machine's events about keys into invalidations.
+
+The requests of a tracker carry its id, so the machine reports their reads (`KeysTracked`) in one
+order with the changes. A key is therefore tracked from the moment at which its reply is computed,
+wherever that happens: in a plain read, in a read that runs with a write, or in a script or
+transaction of the log. The id never reaches the log or another node.
+"""
 
 from collections.abc import Collection
 from functools import partial
 from itertools import count, islice
 from typing import Final
 
+from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.events.records import AllKeysChanged, Event, KeyChanged, KeysTracked
+from quorate.kv.reads import Query
+from quorate.kv.table.definition import Command, Definition
+from quorate.node.calls.requests import Read, Request, Write
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
-from quorate.node.connections.tracker import Tracker, TrackingOptions
+from quorate.node.connections.state import Tracker, TrackingOptions
 from quorate.node.connections.waiter import Waiter
 from quorate.node.monitoring.sources import TrackingCounts
-from quorate.node.tracking.fan_out import FanOut
-from quorate.node.tracking.invalidations import Invalidation, InvalidationSender
-from quorate.node.tracking.key_table import KeyTable
-from quorate.node.tracking.prefix_table import ChangedKeys, PrefixTable
+from quorate.node.tracking.outbox import (
+    Invalidation,
+    InvalidationOutbox,
+)
+from quorate.node.tracking.tables import ChangedKeys, KeyTable, PrefixTable
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.replica.outcomes import ReadReady, Report
@@ -35,9 +46,8 @@ class Trackers(NodePart):
         self.keys = KeyTable(parts.interest, max_bytes)
         self.prefixes = PrefixTable(parts.interest)
         self._connections = parts.get(ConnectionTable).by_id
-        self._sender = InvalidationSender(self._connections)
         self._trackers: dict[int, Tracker] = {}
-        self.fan_out = FanOut(self._trackers, self._sender)
+        self._outbox = InvalidationOutbox(self._trackers, self._connections)
         self._ids = count(1)
         self._could_serve = False
         self._was_flushed = False
@@ -86,7 +96,7 @@ class Trackers(NodePart):
 
     def invalidate_all(self, tracker: Tracker) -> None:
         """Empties a client's cache after its earlier replies, whose keys could not be tracked."""
-        self._sender.send(tracker, _EVERYTHING)
+        self._outbox.send(tracker, _EVERYTHING)
 
     def cover_waiter(self, waiter: Waiter) -> None:
         """Lets a tracked read that may wait invalidate its keys right after its reply.
@@ -145,8 +155,8 @@ class Trackers(NodePart):
             or self.keys.is_over_limit
             or self.prefixes.has_changes
             or self._was_flushed
-            or self.fan_out.has_work
-            or self._sender.can_release
+            or self._outbox.has_work
+            or self._outbox.can_release
         )
 
     def deadline(self, now: int) -> int | None:
@@ -155,11 +165,11 @@ class Trackers(NodePart):
     def screen_reports(self, reports: list[Report], now: int) -> list[Report]:
         """Sends invalidations, and defers reads while some remain."""
         self._send_collected()
-        if not self.fan_out.has_work:
+        if not self._outbox.has_work:
             return reports
         for report in reports:
             if isinstance(report, ReadReady):
-                self.fan_out.defer(partial(self.parts.tickets.deliver, report, now))
+                self._outbox.defer(partial(self.parts.tickets.deliver, report, now))
         return [report for report in reports if not isinstance(report, ReadReady)]
 
     def end_turn(self, turn: Turn) -> None:
@@ -175,12 +185,12 @@ class Trackers(NodePart):
         if self._could_serve and not can_serve:
             self.finish_all()
         self._could_serve = can_serve
-        self.fan_out.advance()
+        self._outbox.advance()
         self._send_collected()
         self._evict(_KEYS_PER_TURN)
         self.keys.free(_KEYS_PER_TURN)
-        self._sender.release_held()
-        if not (self._trackers or self.needs_turn or self._sender.is_holding):
+        self._outbox.release_held()
+        if not (self._trackers or self.needs_turn or self._outbox.is_holding):
             self.sleep()
 
     def _send_collected(self) -> None:
@@ -188,7 +198,7 @@ class Trackers(NodePart):
 
         Call it before reads are confirmed, so that their replies follow these invalidations too.
         """
-        if self.fan_out.is_in_round:
+        if self._outbox.is_in_round:
             return
         for changed, receivers in self.prefixes.take_changes():
             items = iter(changed.items())
@@ -196,8 +206,8 @@ class Trackers(NodePart):
                 self._broadcast(part, receivers)
         if self._was_flushed:
             self._was_flushed = False
-            self.fan_out.add(_EVERYTHING, [*self._trackers])
-        self.fan_out.begin_round()
+            self._outbox.add(_EVERYTHING, [*self._trackers])
+        self._outbox.begin_round()
 
     def _broadcast(self, changed: ChangedKeys, receivers: list[int]) -> None:
         keys, writers = sorted(changed), set(changed.values())
@@ -217,7 +227,27 @@ class Trackers(NodePart):
             self._invalidate([key], self.keys.pop(key))
 
     def _invalidate(self, keys: list[bytes], receivers: Collection[int]) -> None:
-        self.fan_out.add(Invalidation(keys), receivers)
-        if self.fan_out.is_over_limit:
-            self.fan_out.clear()
+        self._outbox.add(Invalidation(keys), receivers)
+        if self._outbox.is_over_limit:
+            self._outbox.clear()
             self._flush()
+
+
+def with_tracker(request: Request, command: Definition, tracker: Tracker) -> Request:
+    """Returns the request with the id of its tracker, as far as the options need it."""
+    reader = tracker.id if tracker.tracks_reads else 0
+    if isinstance(request, Read) and reader:
+        query: Query = request.query.copy()
+        query.reader = reader
+        return Read(query, request.to_reply, may_take_long=request.may_take_long)
+    if not isinstance(request, Write):
+        return request
+    if isinstance(command, Command) and not command.is_scripting:
+        reader = 0  # as in Redis, a write tracks nothing, even if it answers with a value
+    writer = tracker.id if tracker.options.skips_own_writes else 0
+    if not reader and not writer:
+        return request
+    arguments = [b"AUTHOR", b"%d" % reader, b"%d" % writer]
+    write = Write(request.command, request.returned, request.cost_keys)
+    write.author = Query(INTERNAL.commands[b"AUTHOR"], arguments)
+    return write

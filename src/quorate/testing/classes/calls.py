@@ -18,7 +18,7 @@ from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import QueryCall
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.link import EventListener, NodeLink
-from quorate.node.local.call import CallEnding, LocalCall
+from quorate.node.local_calls import CallEnding, LocalCall
 from quorate.testing.classes.frozen_copies import shorten
 from quorate.testing.classes.steps import MistakeError, tag
 from quorate.testing.simulator.checks.history import (

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.node.node import Node
-from quorate.node.serving.watch import ELECTION_TIMEOUTS
+from quorate.node.serving import ELECTION_TIMEOUTS
 from quorate.node.settings import NodeSettings
 from quorate.testing.simulator.checks.invariants import CommittedConfigurations
 from quorate.testing.simulator.machines.driver import MemoryDriver

@@ -1,0 +1,185 @@
+"""Encoded replies: makes them from the results of writes and sessions, and finds them in bytes.
+
+The Clerk has an exception for each error code; docs/reference/errors.md lists them.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from quorate.codec.batch import (
+    OpenedSession,
+    OperationResult,
+    Outcome,
+    Refusal,
+    RefusedSession,
+    SubmissionOutcomes,
+)
+from quorate.kv.errors import MalformedError
+from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.protocol.replies import UNDONE
+from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
+from quorate.wire.resp_reply import (
+    OK,
+    RespVersion,
+    encode_array,
+    encode_error,
+    encode_integer,
+    encode_reply,
+)
+
+UNKNOWN = encode_error("UNKNOWN", "the outcome is unknown: it may have been executed, once")
+NOT_EXECUTED = encode_error(
+    "NOTEXECUTED", "it did not reach a log in time, and will never be executed"
+)
+BEHIND_TOO_MUCH_WORK = encode_error(
+    "NOTEXECUTED",
+    "it may be slow, and an earlier command of its pipeline has reached max-work-ms",
+)
+REMOVED = encode_error("NOTLEADER", "this node was removed from the cluster: use another one")
+QUARANTINED = encode_error(
+    "NOTLEADER", "this node is quarantined, because it differs from the others: use another one"
+)
+READ_UNAVAILABLE = encode_error("UNAVAILABLE", "the read could not be confirmed in time")
+_UNDONE = UNDONE.encode()
+_ABORTED = b"-EXECABORT " + _UNDONE
+
+EncodeReply = Callable[[bytes, RespVersion], bytes]
+"""Turns a reply of the state machine into one for the client."""
+
+_ONE_BYTE_INTEGERS: Final = 128
+"""MessagePack stores each smaller number as the one byte with its value."""
+
+_REFUSALS = {
+    Refusal.STALE: encode_error(
+        "STALE", "this number is at or below the acknowledged ones and will not be executed"
+    ),
+    Refusal.SESSION_EXPIRED: encode_error(
+        "SESSIONEXPIRED", "there is no such session; open a new one with QUORATE.SESSION"
+    ),
+    Refusal.BEYOND_WINDOW: encode_error(
+        "WINDOW", "too many replies of this session are unacknowledged; raise <acked> first"
+    ),
+    Refusal.MISMATCH: encode_error(
+        "MISMATCH", "this number was used for a different command in this session"
+    ),
+    Refusal.OUT_OF_ORDER: encode_error("NOTEXECUTED", "a write before this one is missing"),
+    Refusal.TOO_MANY_SESSIONS: encode_error(
+        "TOOMANYSESSIONS", "all sessions are in use; try again in a minute"
+    ),
+    Refusal.SUPERSEDED: encode_error("NOTEXECUTED", "a later session of this owner exists"),
+    Refusal.POSTPONED: encode_error("NOTEXECUTED", "other writes have used up its entry"),
+}
+
+
+def encode_not_leader(leader_address: str | None) -> bytes:
+    """Encodes the refusal of a node that neither leads nor forwards."""
+    return encode_error("NOTLEADER", leader_address or "no leader is known")
+
+
+def encode_write_reply(reply: bytes, version: RespVersion) -> bytes:
+    """Turns the state machine's reply to a write into a reply to the client.
+
+    The reply may come from another node. If it is malformed, the outcome is unknown.
+    """
+    if reply == OK_REPLY:
+        return OK
+    if len(reply) == 1 and reply[0] < _ONE_BYTE_INTEGERS:
+        return encode_integer(reply[0])
+    try:
+        decoded = decode_reply(reply)
+    except MalformedError:
+        return UNKNOWN
+    return encode_reply(decoded, version)
+
+
+def encode_outcome(outcome: Outcome, version: RespVersion) -> bytes:
+    """Encodes the outcome of one command of a session."""
+    if isinstance(outcome, Refusal):
+        return _REFUSALS[outcome]
+    return encode_write_reply(outcome, version)
+
+
+def encode_batch_result(
+    result: SubmissionOutcomes, errors: dict[int, bytes], version: RespVersion
+) -> bytes:
+    """Encodes how many leading commands of a batch have replies, and these replies.
+
+    Errors of the session never appear among them, because a script can return any error. If the
+    first command has a session error, that error is the whole reply.
+    """
+    replies: list[bytes] = []
+    for position, outcome in enumerate(result.outcomes):
+        if isinstance(outcome, Refusal) or (outcome == DROPPED_REPLY and position not in errors):
+            if not replies:
+                return encode_outcome(outcome, version)
+            break
+        replies.append(errors.get(position) or encode_write_reply(outcome, version))
+    return encode_array([encode_integer(len(replies)), *replies])
+
+
+def encode_operation_result(result: OperationResult, version: RespVersion) -> bytes:
+    """Encodes the result of `ONCE` or `QUORATE.SESSION`."""
+    match result:
+        case OpenedSession(session=session):
+            return encode_integer(session)
+        case RefusedSession(reason=reason):
+            return _REFUSALS[reason]
+        case SubmissionOutcomes(outcomes=outcomes):
+            return _without_execabort(encode_outcome(outcomes[0], version))
+
+
+def _without_execabort(reply: bytes) -> bytes:
+    """Gives an undone transaction the code of its reason: older Clerks repeat after `EXECABORT`."""
+    if not reply.startswith(_ABORTED):
+        return reply
+    reason = reply[len(_ABORTED) :]
+    return b"-" + reason if reason.startswith(b"OOM ") else b"-ERR " + _UNDONE + reason
+
+
+# ---------------------------------------------------------------------- bytes of this node
+
+
+def end_of_replies(data: bytes, end: int, missing: int) -> int:
+    """Skips `missing` encoded replies, starting at offset `end`; returns the offset after them."""
+    singly = 0  # lines until the next attempt to match many
+    while missing:
+        if not singly and missing >= SMALL_REPLIES:
+            run = match_small_replies(data, end)
+            if run is not None:
+                end, missing = run.end(), missing - SMALL_REPLIES
+                continue
+            singly = SMALL_REPLIES
+        line_end = data.index(b"\n", end) + 1
+        line = data[end:line_end]
+        end, missing, singly = line_end, missing - 1, max(0, singly - 1)
+        match line[:1]:
+            case b"$" if int(line[1:]) >= 0:
+                end += int(line[1:]) + 2
+            case b"*" | b"~":
+                missing += max(0, int(line[1:]))
+            case b"%":
+                missing += 2 * int(line[1:])
+            case _:
+                pass
+    return end
+
+
+def split_replies(data: bytes) -> Iterator[bytes]:
+    """Yields each of the encoded replies."""
+    end = 0
+    while end < len(data):
+        begin, end = end, end_of_replies(data, end, 1)
+        yield data[begin:end]
+
+
+def errors_in(data: bytes) -> Iterator[bytes]:
+    """Yields the errors in encoded replies, those inside of arrays too."""
+    end = 0
+    while end < len(data):
+        line_end = data.index(b"\n", end) + 1
+        line = data[end:line_end]
+        end = line_end
+        if line.startswith(b"-"):
+            yield line
+        elif line.startswith(b"$") and int(line[1:]) >= 0:
+            end += int(line[1:]) + 2

@@ -1,1 +1,0 @@
-"""Quorate's commands about the cluster: its state, its members and backups."""

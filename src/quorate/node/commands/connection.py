@@ -1,0 +1,85 @@
+"""The simplest commands on a connection."""
+
+from typing import Final
+
+from quorate.kv.data.keyspace import databases_at
+from quorate.kv.errors import RefusedError
+from quorate.node.calls.requests import EMPTY_QUERY, Read
+from quorate.node.connections.state import ConnectionState
+from quorate.node.messages.broker import Broker
+from quorate.node.messages.commands import ping_as_subscriber
+from quorate.node.monitoring.meter import Meter
+from quorate.node.requests.node_command import Barrier, CommandResult, NodeContext, NodeFamily
+from quorate.node.tracking.trackers import Trackers
+from quorate.node.traits import Trait
+from quorate.protocol.integers import matches_integer
+from quorate.protocol.replies import OK, Reply, SimpleString
+
+CONNECTION = NodeFamily("connection", "The connection")
+
+_PONG: Final = SimpleString("PONG")
+
+
+@CONNECTION.command(
+    "PING [message]", "fast", "Answers PONG, or its argument.", Trait.WHILE_SUBSCRIBED
+)
+def ping(context: NodeContext, *message: bytes) -> CommandResult:
+    if len(message) > 1:
+        raise RefusedError("wrong number of arguments for 'ping' command")
+    reply: Reply = message[0] if message else _PONG
+    if context.is_queued:
+        return reply
+    if context.state.is_subscribed:
+        if context.state.protocol == 2:
+            reply = [b"pong", message[0] if message else b""]
+        return ping_as_subscriber(context, reply)
+    if context.state.tracker is not None:
+        # As a read, it follows the invalidations of all writes that were answered before it.
+        return Barrier(Read(EMPTY_QUERY, lambda _: reply))
+    return reply
+
+
+@CONNECTION.command("ECHO message", "fast", "Answers its argument.")
+def echo(_: NodeContext, message: bytes) -> Reply:
+    return message
+
+
+@CONNECTION.command("SELECT index", "fast", "Chooses a database.", Trait.SELECTS)
+def select(context: NodeContext, index: bytes) -> Reply:
+    """An unknown database leaves none selected: the next commands are not for the previous one."""
+    if not matches_integer(index):
+        raise RefusedError("value is not an integer or out of range")
+    exists = 0 <= int(index) < databases_at(context.level)
+    context.state.database = int(index) if exists else None
+    if not exists:
+        raise RefusedError("DB index is out of range")
+    return OK
+
+
+@CONNECTION.command(
+    "RESET",
+    "noscript loading stale fast no_auth",
+    "Ends what was set before.",
+    Trait.NOT_QUEUED,
+    Trait.WHILE_SUBSCRIBED,
+)
+def reset(context: NodeContext) -> Reply:
+    context.part(Meter).monitors.remove(context.connection)
+    context.part(Trackers).forget(context.connection, context.now)
+    old, new = context.state, ConnectionState()
+    new.library, new.library_version = old.library, old.library_version
+    context.part(Broker).forget(context.connection, context.now)
+    context.connection.state = new
+    return SimpleString("RESET")
+
+
+@CONNECTION.command(
+    "QUIT",
+    "fast noscript no_auth",
+    "Ends the connection.",
+    Trait.NOT_QUEUED,
+    Trait.WHILE_SUBSCRIBED,
+)
+def quit_(context: NodeContext) -> Reply:
+    context.close()
+    return OK

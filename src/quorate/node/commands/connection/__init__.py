@@ -1,1 +1,0 @@
-"""The commands that set or use the state of one connection."""

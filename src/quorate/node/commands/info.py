@@ -1,0 +1,100 @@
+"""`INFO`: the state of a node in Redis's format, for tools that monitor Redis."""
+
+from quorate.node.blocking.clients import BlockedClients
+from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.connection_table import ConnectionTable
+from quorate.node.monitoring.info import SECTIONS, InfoSection
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.metrics import describe_metrics
+from quorate.node.monitoring.overview import NodeView, Overview
+from quorate.node.monitoring.sources import Sources
+from quorate.node.requests.node_command import NodeContext, NodeFamily
+from quorate.node.requests.parser import Parser
+from quorate.node.tracking.trackers import Trackers
+from quorate.node.traits import Trait
+from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.replies import Reply
+from quorate.protocol.status import Statistics
+
+INFORMATION = NodeFamily("server", "Information")
+
+_LONGEST_NAME = 16
+_DEFAULT_SECTIONS = [section for section in SECTIONS if section.is_default]
+
+
+class NodeDescription(NodePart):
+    """Keeps the node's descriptions until the next turn, because they are expensive to make."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._view: NodeView | None = None
+        self._sections: dict[str, str] = {}  # by title
+        self._metrics: str | None = None
+        self.sleep()
+
+    def begin_turn(self, _turn: Turn) -> None:
+        self._view = self._metrics = None
+        self._sections.clear()
+        self.sleep()
+
+    def view(self) -> NodeView:
+        if self._view is None:
+            self._view = self.parts.get(Overview).view(len(self.parts.get(ConnectionTable).by_id))
+            self.wake()
+        return self._view
+
+    def info(self, sections: list[InfoSection], now: int) -> str:
+        texts = self._sections
+        if missing := [section for section in sections if section.title not in texts]:
+            sources = self.sources(now)
+            texts.update({section.title: section.describe(sources) for section in missing})
+        return "\r\n".join([texts[section.title] for section in sections])
+
+    def metrics(self, now: int) -> str:
+        if self._metrics is None:
+            self._metrics = describe_metrics(self.sources(now))
+        return self._metrics
+
+    def sources(self, now: int) -> Sources:
+        """Returns what `INFO` and the metrics are read from."""
+        parts = self.parts
+        overview, level = parts.get(Overview), parts.get(ClusterLevel)
+        return Sources(
+            view=self.view(),
+            figures=overview.figures,
+            info=overview.info,
+            limits=parts.limits.at_level(parts.get(Parser).level),
+            statistics=parts.get(Statistics),
+            meter=parts.get(Meter),
+            client_memory=parts.get(ConnectionTable).memory,
+            tracking=parts.get(Trackers).counts(),
+            blocked=parts.get(BlockedClients).counts(),
+            taker=parts.replica.taker,
+            sessions=parts.replica.state.sessions,
+            now=now,
+            started_at=level.started_at,
+            date_ms=level.date_ms(now),
+            master_address=overview.master_address,
+        )
+
+
+@INFORMATION.command(
+    "INFO [section ...]",
+    "loading stale @dangerous",
+    "Information on this node.",
+    Trait.SHOWS_OWN_WRITES,
+)
+def info(context: NodeContext, *names: bytes) -> Reply:
+    sections = _named_sections(names) if names else _DEFAULT_SECTIONS
+    return context.part(NodeDescription).info(sections, context.now)
+
+
+def _named_sections(names: tuple[bytes, ...]) -> list[InfoSection]:
+    wanted = {name[:_LONGEST_NAME].lower() for name in names}
+    return [section for section in SECTIONS if _is_wanted(section, wanted)]
+
+
+def _is_wanted(section: InfoSection, wanted: set[bytes]) -> bool:
+    if section.is_default and b"default" in wanted:
+        return True
+    return not wanted.isdisjoint((b"all", b"everything", section.title.lower().encode()))

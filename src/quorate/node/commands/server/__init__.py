@@ -1,1 +1,0 @@
-"""Redis's commands about a server: its state, settings, users and monitoring."""

@@ -1,0 +1,376 @@
+"""The commands with which Quorate's own clients continue on another node.
+
+The commands of a session take effect at most once, however often they are sent.
+
+`ONCE` carries one write. `QUORATE.BATCH` carries several commands as one `Submission`, so one entry
+executes them in the order of their numbers. It stops when the session stores too many bytes of
+replies. So whichever copies of a batch reach the log, the executed commands are a prefix of the
+batch. A client that sends one batch at a time gets its commands executed in order.
+
+If this node refuses a command of a batch, the command keeps its number, and the log gets empty
+bytes in its place. If an earlier copy was executed, the session answers `MISMATCH` instead. So an
+error in the reply means that no copy of the command is ever executed.
+
+A transaction keeps its state in the client. A read answers with an index of the log. `QUORATE.EXEC`
+carries the watched keys with that index, and all commands. Its arguments are the number of watched
+keys; for each of them an index, 1 or 0 for whether it existed, and the key; then each call,
+preceded by its length.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Final
+
+from quorate.codec.batch import CLOSING_ACKED, OpenSession, Submission
+from quorate.kv import transactions
+from quorate.kv.acl.users import DEFAULT_ID, User
+from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.errors import RefusedError, printable
+from quorate.kv.formats.entries import LoggedCommand, Watched, encode_request
+from quorate.kv.table.definition import Command, Definition
+from quorate.node.calls.encoded_calls import EncodedCalls
+from quorate.node.calls.requests import Read, SessionOperation, Write
+from quorate.node.calls.sizes import (
+    MAX_MEASURED_KEYS,
+    PART_ARGUMENTS,
+    answered_keys,
+    estimate_of_keys,
+    longest_argument,
+    pending_bytes,
+)
+from quorate.node.connections.long_requests import OutgrownError
+from quorate.node.connections.state import ConnectionState
+from quorate.node.logins.authorizer import Authorizer
+from quorate.node.logins.permissions import check_permission
+from quorate.node.requests.node_command import Admission, NodeContext, NodeFamily
+from quorate.node.requests.parser import (
+    Arguments,
+    Parser,
+    check_length,
+    check_memory,
+    not_allowed,
+    parse_number,
+)
+from quorate.node.requests.pending import PendingRequests
+from quorate.node.traits import Trait
+from quorate.protocol.integers import MAX_TOKEN
+from quorate.protocol.levels import Since
+from quorate.slices import pause_point
+from quorate.wire.resp_reply import encode_error
+
+SESSIONS = NodeFamily("quorate", "Sessions", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
+
+MAX_BATCH_COMMANDS: Final = 1024
+
+
+def _owner(state: ConnectionState, token: bytes | None = None) -> int:
+    """Returns `OpenSession.owner` for the user of a connection, and the token of `QUORATE.OPEN`."""
+    user = int(state.user) if state.user else 0
+    if token is None:
+        return -user
+    return -(parse_number(token, "token", least=1, most=MAX_TOKEN) << 32 | user)
+
+
+def _is_write(command: Definition) -> bool:
+    return command.is_write or Trait.WRITE in command.traits
+
+
+# ---------------------------------------------------------------------- single writes
+
+
+@SESSIONS.command(
+    "QUORATE.SESSION", "write", "Opens a session.", Trait.ON_DATA, Trait.SHOWN_IF_VALID
+)
+def open_session(context: NodeContext) -> SessionOperation:
+    return SessionOperation(OpenSession(_owner(context.state)))
+
+
+@SESSIONS.command(
+    "QUORATE.CLOSE session [token]",
+    "write",
+    "Ends a session. None of its writes is executed afterwards.",
+    Trait.SHOWN_IF_VALID,
+    is_raw=True,
+)
+def close_session(context: NodeContext) -> SessionOperation:
+    """Before level 8 it only frees the replies, and the session stays until it expires."""
+    _, session, *token = context.arguments
+    if len(token) > 1:
+        raise RefusedError("syntax error")
+    number, owner = parse_number(session, "session", least=1), _owner(context.state, *token)
+    return SessionOperation(Submission(number, CLOSING_ACKED, CLOSING_ACKED, (), owner))
+
+
+def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
+    if arguments[2] == arguments[3]:
+        return  # a fence executes nothing, and settles writes from before a permission was lost
+    write = arguments[4:]
+    command = parser.find_checked(write)
+    if write[0] != arguments[0]:  # `once` refuses a call of itself
+        check_permission(user, command, write, parser)
+
+
+@SESSIONS.command(
+    "ONCE session seq acked command [argument ...]",
+    "write",
+    "A write of a session, at most once.",
+    Trait.ON_DATA,
+    Trait.SHOWN_IF_VALID,
+    is_raw=True,
+    admission=Admission(check=_check_once),
+)
+def once(context: NodeContext) -> SessionOperation:
+    parser, state, arguments = context.parser, context.state, context.arguments
+    parser.database(state)
+    session = parse_number(arguments[1], "session", least=1)
+    seq = parse_number(arguments[2], "seq", least=1)
+    acked = parse_number(arguments[3], "acked", least=0)
+    call = arguments[4:]
+    command = parser.find(call)
+    if not _is_write(command):
+        raise RefusedError(f"ONCE takes a write command; '{printable(arguments[4])}' is none")
+    write = context.parse_inner(command, call, context.size)
+    assert isinstance(write, Write)
+    encoded, returned = write.command, write.returned
+    if seq <= acked and parser.level >= Since.USERS:
+        encoded, returned = b"", None  # never executed, and not checked for permissions
+    return SessionOperation(
+        Submission(session, acked, seq, (encoded,), _owner(state)),
+        returned,
+        has_two_encodings=state.login is not None and state.login.user == DEFAULT_ID,
+        cost_keys=write.cost_keys,
+    )
+
+
+# ---------------------------------------------------------------------- batches
+
+
+@SESSIONS.command(
+    "QUORATE.OPEN token", "write", "Opens a session for batches.", Trait.SHOWN_IF_VALID, level=6
+)
+def open_batch_session(context: NodeContext, token: bytes) -> SessionOperation:
+    return SessionOperation(OpenSession(_owner(context.state, token)))
+
+
+def fits_batch(command: Definition) -> bool:
+    """Whether a batch may have this command. A slow read would delay all nodes."""
+    return _is_write(command) or (isinstance(command, Command) and "fast" in command.flags)
+
+
+def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Arguments]]:
+    return [(_find_batched(call, parser), call) for call in _batched_calls(arguments)]
+
+
+@SESSIONS.command(
+    "QUORATE.BATCH session token seq length command [argument ...]",
+    "write",
+    "Commands of a session, in order and each at most once.",
+    Trait.SHOWN_IF_VALID,
+    level=6,
+    is_raw=True,
+    admission=Admission(parts=_parts),
+)
+def batch(context: NodeContext) -> SessionOperation:
+    """The batch ends before a slow write that should not share its entry."""
+    parser, state, arguments = context.parser, context.state, context.arguments
+    authorizer, slow_writes = context.part(Authorizer), context.part(PendingRequests).slow_writes
+    database = parser.database(state)
+    session = parse_number(arguments[1], "session", least=1)
+    owner = _owner(state, arguments[2])
+    seq = parse_number(arguments[3], "seq", least=1)
+    commands: list[bytes] = []
+    errors: dict[int, bytes] = {}
+    answered: list[bytes] = []  # keys that may give long replies
+    cost_keys: tuple[int, ...] = ()
+    for call in _batched_calls(arguments):
+        try:
+            command = _find_batched(call, parser)
+            if not state.is_trusted:
+                authorizer.check(context.connection, command, call, context.now)
+            request = context.parse_inner(command, call, longest_argument(call))
+        except RefusedError as error:
+            if commands and isinstance(error, OutgrownError):
+                break  # it may fit into the next batch
+            if error.code == "NOTEXECUTED":
+                raise  # the client sends the batch again, under the same numbers
+            errors[len(commands)] = encode_error(error.code, error.text)
+            commands.append(b"")
+            continue
+        if isinstance(request, Write):
+            keys = () if slow_writes.are_negligible(request.cost_keys) else request.cost_keys
+            if cost_keys and keys and not slow_writes.are_quick(cost_keys + keys):
+                break
+            cost_keys += keys
+            commands.append(request.command)
+            if request.returned is not None and len(answered) < MAX_MEASURED_KEYS:
+                answered += request.returned.arguments[1:MAX_MEASURED_KEYS]
+        else:
+            commands.append(encode_request(LoggedCommand(database, state.user, call)))
+            if len(answered) < MAX_MEASURED_KEYS:
+                answered += answered_keys(request.query.command, call)
+    return SessionOperation(
+        Submission(session, seq - 1, seq, tuple(commands), owner),
+        estimate_of_keys(answered, database),
+        cost_keys=cost_keys,
+        batch_errors=errors,
+    )
+
+
+def _find_batched(call: Arguments, parser: Parser) -> Definition:
+    command = parser.find(call)
+    if not fits_batch(command):
+        raise RefusedError(f"QUORATE.BATCH takes writes and fast reads; '{command.name}' is none")
+    command.syntax.check_length(call)
+    return command
+
+
+def _batched_calls(arguments: Arguments) -> list[Arguments]:
+    """Splits a batch, in which each call is preceded by its length."""
+    calls: list[Arguments] = []
+    begin = 4
+    for _ in range(MAX_BATCH_COMMANDS):
+        end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
+        if end > len(arguments):
+            raise RefusedError("QUORATE.BATCH ends in the middle of a command")
+        calls.append(arguments[begin + 1 : end])
+        if end == len(arguments):
+            return calls
+        begin = end
+    raise RefusedError(f"QUORATE.BATCH has more than {MAX_BATCH_COMMANDS} commands")
+
+
+# ---------------------------------------------------------------------- transactions
+
+STATELESS_TRANSACTIONS = NodeFamily(
+    "quorate",
+    "Transactions in one request",
+    Trait.NOT_IN_TRANSACTION,
+    Trait.ON_DATA,
+    Trait.NO_RULE,
+    Trait.SHOWN_IF_VALID,
+)
+
+_ENDS_EARLY: Final = "QUORATE.EXEC ends in the middle of a command"
+_PART_CALLS: Final = 512
+"""This many calls are checked and encoded in a few milliseconds."""
+
+
+def _check_as(name: bytes, user: User, arguments: Arguments, _: Parser) -> None:
+    user.check(INTERNAL.commands[name], arguments)
+
+
+def _read_as(name: bytes, context: NodeContext) -> Read:
+    """Returns the read of an internal command, which also stands in for the call in ACL checks."""
+    parser, arguments = context.parser, context.arguments
+    parser.check_sizes(parser.find(arguments), arguments, context.size)
+    return parser.read(INTERNAL.commands[name], arguments, context.state)
+
+
+@STATELESS_TRANSACTIONS.command(
+    "QUORATE.READ key [key ...]",
+    "readonly",
+    "The values of keys, and an index for QUORATE.EXEC.",
+    level=2,
+    is_raw=True,
+    admission=Admission(check=partial(_check_as, b"GET")),
+)
+def read(context: NodeContext) -> Read:
+    return _read_as(b"GET", context)
+
+
+@STATELESS_TRANSACTIONS.command(
+    "QUORATE.TYPE key [key ...]",
+    "readonly",
+    "The types of keys, and an index for QUORATE.EXEC.",
+    level=5,
+    keys="-",
+    is_raw=True,
+    admission=Admission(check=partial(_check_as, b"TYPE")),
+)
+def type_(context: NodeContext) -> Read:
+    return _read_as(b"TYPE", context)
+
+
+@STATELESS_TRANSACTIONS.command(
+    "QUORATE.WATCH key [key ...]",
+    "readonly",
+    "What QUORATE.EXEC needs to watch keys of any type.",
+    level=6,
+    is_raw=True,
+    admission=Admission(check=partial(_check_as, b"WATCH")),
+)
+def watch(context: NodeContext) -> Read:
+    return _read_as(b"WATCH", context)
+
+
+def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
+    watched, begin = _watched_in(arguments, 0)
+    calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None)]
+    transactions.check(watched, calls, user, parser.level)
+
+
+@STATELESS_TRANSACTIONS.command(
+    "QUORATE.EXEC watched [argument ...]",
+    "write",
+    "Commands that take effect together, if no watched key has changed.",
+    Trait.WRITE,
+    level=2,
+    is_raw=True,
+    admission=Admission(check=_check_exec),
+)
+def exec_(context: NodeContext) -> Write:
+    database = context.parser.database(context.state)
+    watched, begin = _watched_in(context.arguments, database)
+    calls = EncodedCalls()
+    for call in _transacted_calls(context.parser, context.arguments, begin, database):
+        has_payload = call[0] == b"RESTORE"
+        logged = context.parser.decode_payload(call, context.state) if has_payload else call
+        calls.add(database, logged)
+    return calls.write(context.state.user, watched)
+
+
+def _watched_in(arguments: Arguments, database: int) -> tuple[list[Watched], int]:
+    """Returns the watched keys, and the position of the first call."""
+    end = 2 + 3 * parse_number(arguments[1], "watched", least=0)
+    if end > len(arguments):
+        raise RefusedError(_ENDS_EARLY)
+    watched: list[Watched] = []
+    for position in range(2, end, 3):
+        index = parse_number(arguments[position], "index", least=0)
+        existed = parse_number(arguments[position + 1], "existed", least=0) > 0
+        watched.append(Watched(database, arguments[position + 2], index, existed))
+        if len(watched) % _PART_CALLS == 0:
+            pause_point()
+    return watched, end
+
+
+def _transacted_calls(
+    parser: Parser, arguments: Arguments, begin: int, database: int | None
+) -> Iterator[Arguments]:
+    """Yields the validated calls from `begin` on. If `database` is None, any `SELECT` passes."""
+    count = size = 0
+    while begin < len(arguments):
+        end = begin + 1 + parse_number(arguments[begin], "the number of words", least=1)
+        if end > len(arguments):
+            raise RefusedError(_ENDS_EARLY)
+        call = arguments[begin + 1 : end]
+        count += 1
+        check_length(parser, count)
+        if parser.level >= Since.LONG_TRANSACTIONS:
+            size += pending_bytes(call)
+            check_memory(parser, size)
+        _check_call(parser, call, database)
+        yield call
+        if count % _PART_CALLS == 0 or begin // PART_ARGUMENTS != end // PART_ARGUMENTS:
+            pause_point()
+        begin = end
+
+
+def _check_call(parser: Parser, call: Arguments, database: int | None) -> None:
+    command = parser.find_checked(call)
+    if call[0] not in transactions.TRANSACTED:
+        raise not_allowed()
+    selects = bool(command.traits) and Trait.SELECTS in command.traits
+    if selects and database is not None and call[1] != b"%d" % database:
+        raise RefusedError("SELECT of another database is not supported inside QUORATE.EXEC")
+    parser.check_sizes(command, call, pending_bytes(call))

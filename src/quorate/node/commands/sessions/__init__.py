@@ -1,1 +1,0 @@
-"""The commands with which Quorate's own clients continue on another node."""

@@ -1,1 +1,0 @@
-"""The calls of the program in which a node is embedded."""

@@ -1,0 +1,131 @@
+"""`SUBSCRIBE` and its relatives, and what a subscribed connection may send.
+
+These commands have no replies. The `Broker` pushes their confirmations once this node has applied
+the new counts, and the connection waits until then. In RESP2 a subscribed client may send little
+else, because it could not tell most replies from messages.
+"""
+
+from typing import Final
+
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.errors import RefusedError
+from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
+from quorate.kv.table.access import MAX_CHANNEL_BYTES
+from quorate.kv.table.definition import Definition
+from quorate.node.calls.requests import Immediate
+from quorate.node.calls.sizes import MANY_ARGUMENTS, longest_argument
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.connections.state import ConnectionState
+from quorate.node.logins.authorizer import Authorizer
+from quorate.node.messages.broker import Broker
+from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
+from quorate.node.requests.parser import Arguments
+from quorate.node.traits import Trait
+from quorate.node.turn import NodeParts
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
+
+SUBSCRIPTIONS = NodeFamily(
+    "pubsub",
+    "Subscriptions",
+    Trait.WHILE_SUBSCRIBED,
+    Trait.NOT_IN_TRANSACTION,
+    Trait.SHOWN_IF_VALID,
+)
+
+_NO_REPLY: Final = Immediate(b"")
+
+
+def _define(syntax: str, summary: str, kind: bytes, *, joins: bool) -> None:
+    @SUBSCRIPTIONS.command(
+        syntax, "pubsub noscript loading stale", summary, level=Since.MESSAGES, is_raw=True
+    )
+    def run(context: NodeContext) -> CommandResult:
+        return _change(context, kind, joins=joins)
+
+
+_define("SUBSCRIBE channel [channel ...]", "Subscribes to channels.", CHANNEL, joins=True)
+_define(
+    "PSUBSCRIBE pattern [pattern ...]",
+    "Subscribes to the channels that match patterns.",
+    PATTERN,
+    joins=True,
+)
+_define(
+    "SSUBSCRIBE shardchannel [shardchannel ...]",
+    "Subscribes to shard channels, which `SPUBLISH` reaches.",
+    SHARD_CHANNEL,
+    joins=True,
+)
+_define("UNSUBSCRIBE [channel [channel ...]]", "Leaves channels, or all.", CHANNEL, joins=False)
+_define("PUNSUBSCRIBE [pattern [pattern ...]]", "Leaves patterns, or all.", PATTERN, joins=False)
+_define(
+    "SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
+    "Leaves shard channels, or all.",
+    SHARD_CHANNEL,
+    joins=False,
+)
+
+
+def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
+    connection, broker = context.connection, context.part(Broker)
+    names = context.arguments[1:]
+    limit = MAX_PATTERN_BYTES if kind == PATTERN else MAX_CHANNEL_BYTES
+    if joins and longest_argument(names) > limit:
+        what = "pattern" if kind == PATTERN else "channel"
+        raise RefusedError(f"{what} exceeds maximum allowed size ({limit} bytes)")
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    broker.request(connection, kind, names, context.now, joins=joins)
+    return _NO_REPLY
+
+
+def continue_subscribing(connection: Connection, parts: NodeParts, now: int) -> bool:
+    """Ends the wait for confirmations if the next request is one more subscription command.
+
+    It has to be accepted at once, since an error would overtake the confirmations. It also has to
+    have names: otherwise it depends on the effect of the earlier commands.
+
+    Returns:
+        Whether the next request has to be handled now.
+    """
+    last, following = connection.command, connection.unread[0]
+    if (
+        last is None
+        or last.group != SUBSCRIPTIONS.group
+        or not 1 < len(following) <= MANY_ARGUMENTS
+    ):
+        return False
+    command = SUBSCRIPTIONS.commands.get(following[0].upper())
+    return (
+        command is not None
+        and longest_argument(following) <= MAX_PATTERN_BYTES
+        and parts.get(Authorizer).admits_at_once(connection, command, following)
+        and parts.get(Broker).interrupt_wait(connection, now)
+    )
+
+
+def ping_as_subscriber(context: NodeContext, reply: Reply) -> CommandResult:
+    """Answers a `PING` behind all messages that were published before it, on any node."""
+    connection = context.connection
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    encoded = b"" if context.state.muted_requests else context.encode(reply)
+    context.part(Broker).ping(connection, encoded, context.now)
+    return _NO_REPLY
+
+
+def check_while_subscribed(
+    state: ConnectionState, command: Definition, arguments: Arguments, level: int
+) -> None:
+    """Raises `RefusedError` unless a subscribed client may make a call."""
+    if state.protocol == 2 and Trait.WHILE_SUBSCRIBED not in command.traits:
+        command.syntax.check_length(arguments)
+        if command.subcommands is not None and len(arguments) > 1:
+            command.subcommands.resolve(arguments[1:], level)
+        error = RefusedError(
+            f"Can't execute '{command.name_of(arguments)}': only (P|S)SUBSCRIBE / "
+            "(P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        )
+        raise state.transactions.refuse(command, error)

@@ -1,1 +1,0 @@
-"""Finds the definition of a call and makes its request. Parsing changes no state."""

@@ -1,0 +1,215 @@
+"""The writes that a node keeps in their backlogs, because of long commands.
+
+**Slow writes.** A node's writes take effect in the order in which it has submitted them. So it
+submits only as many possibly slow writes as are expected to fit into the work budget of one entry.
+Quick writes, slow writes, and writes that have never run have a *lane* each, and never wait for
+another lane. The estimates come from earlier runs (`WorkMeasured`). If an estimate is too low,
+later writes wait, and at worst time out.
+
+**Held writes.** A plain client that times out may send its write again on a new connection. If the
+first copy were in the log, both would be executed. So a write that arrives during a stall
+(`replica.pace`) is held, and is dropped if the client closes the connection.
+
+That fails in two cases, in which a client that may resend gets an error before it times out:
+
+- A write of its pipeline is in the log already. The client would resend the whole pipeline.
+- The node has stopped reading from it, and so would not see the connection close.
+"""
+
+from collections import OrderedDict
+from typing import Final
+
+from quorate.kv.work import ENTRY_STEPS
+from quorate.node.calls.requests import Write
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.replica.pace import Pace
+
+MAX_WRITES_PER_LANE: Final = 64
+"""Bounds the harm when a script that has always been quick becomes slow."""
+MAX_ESTIMATES: Final = 4_096
+_DECAY: Final = 8
+_LEAST_STEPS: Final = ENTRY_STEPS // MAX_WRITES_PER_LANE
+_SLOW_STEPS: Final = ENTRY_STEPS // 8
+
+RESEND_FROM_US: Final = 4_000_000
+RESEND_UNTIL_US: Final = 5_500_000
+"""redis-py resends after 5 s. A write that began in this span might be answered just too late."""
+
+
+class _Lane:
+    def __init__(self) -> None:
+        self.steps = 0
+        self.waiting: OrderedDict[ReplySlot, tuple[int, ...]] = OrderedDict()
+
+    def has_room(self, steps: int) -> bool:
+        return not self.steps or self.steps + steps <= ENTRY_STEPS
+
+
+class SlowWrites:
+    """The requests of one node that have `cost_keys`."""
+
+    def __init__(self) -> None:
+        self.running: dict[ReplySlot, tuple[_Lane, int]] = {}
+        """The requests under way, each with its lane and its expected steps; read-only."""
+        self.waiting: dict[ReplySlot, _Lane] = {}
+        """The throttled requests, each the first of its backlog; read-only."""
+        self._estimates: dict[int, int] = {}  # steps by cost key, the latest run last
+        self._quick, self._slow, self._new = _Lane(), _Lane(), _Lane()
+        self._deferred = _Lane()  # admits none
+
+    def add_run(self, cost_key: int, steps: int) -> None:
+        """Raises an estimate at once, or lowers it a little: a slow script may have quick runs."""
+        estimates = self._estimates
+        before = estimates.pop(cost_key, _SLOW_STEPS)
+        estimates[cost_key] = max(steps, before - before // _DECAY)
+        if len(estimates) > MAX_ESTIMATES:
+            del estimates[next(iter(estimates))]
+
+    def admit(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> bool:
+        """Returns whether a request begins now. If not, `take_admitted` will return it."""
+        if slot in self.waiting:
+            return False
+        lane, steps = self._estimate(cost_keys)
+        if not lane.waiting and lane.has_room(steps):
+            self._start(slot, lane, steps)
+            return True
+        self._queue(slot, lane, cost_keys)
+        return False
+
+    def defer(self, slot: ReplySlot, cost_keys: tuple[int, ...]) -> None:
+        """Lets a request that was just admitted wait until `end_deferral`."""
+        self.remove(slot)
+        self._queue(slot, self._deferred, cost_keys)
+
+    def end_deferral(self, slot: ReplySlot) -> None:
+        """Lets a request wait in its lane again, if it is deferred."""
+        cost_keys = self._deferred.waiting.pop(slot, None)
+        if cost_keys is not None:
+            self._queue(slot, self._estimate(cost_keys)[0], cost_keys)
+
+    def are_quick(self, cost_keys: tuple[int, ...]) -> bool:
+        """Whether these calls together are expected to be quick."""
+        return self._estimate(cost_keys)[0] is self._quick
+
+    def are_negligible(self, cost_keys: tuple[int, ...]) -> bool:
+        """Whether these calls are not scripts, and have recently been as quick as simple ones."""
+        estimates, total = self._estimates, 0
+        for key in cost_keys:
+            total += estimates.get(key, ENTRY_STEPS)
+            if key >= 0 or total > _LEAST_STEPS:
+                return False
+        return True
+
+    def take_admitted(self) -> list[ReplySlot]:
+        """Returns the waiting requests that begin now."""
+        admitted: list[ReplySlot] = []
+        for lane in (self._quick, self._slow, self._new):
+            while lane.waiting:
+                slot, cost_keys = next(iter(lane.waiting.items()))
+                fitting, steps = self._estimate(cost_keys)
+                if fitting is self._slow and lane is not fitting:  # it has proved slow meanwhile
+                    self.remove(slot)
+                    if self.admit(slot, cost_keys):
+                        admitted.append(slot)
+                elif lane.has_room(steps):
+                    self.remove(slot)
+                    self._start(slot, lane, steps)
+                    admitted.append(slot)
+                else:
+                    break
+        return admitted
+
+    def remove(self, slot: ReplySlot) -> None:
+        """Forgets a request, if it is throttled."""
+        if slot in self.running:
+            lane, steps = self.running.pop(slot)
+            lane.steps -= steps
+        elif slot in self.waiting:
+            del self.waiting.pop(slot).waiting[slot]
+
+    def _queue(self, slot: ReplySlot, lane: _Lane, cost_keys: tuple[int, ...]) -> None:
+        lane.waiting[slot], self.waiting[slot] = cost_keys, lane
+
+    def _start(self, slot: ReplySlot, lane: _Lane, steps: int) -> None:
+        lane.steps += steps
+        self.running[slot] = lane, steps
+
+    def _estimate(self, cost_keys: tuple[int, ...]) -> tuple[_Lane, int]:
+        estimates, total = self._estimates, 0
+        for key in cost_keys:
+            steps = estimates.get(key)
+            if steps is None:
+                return self._new, ENTRY_STEPS
+            total += max(steps, _LEAST_STEPS)
+        return self._slow if total > _SLOW_STEPS else self._quick, total
+
+
+class HeldWrites:
+    """The plain writes of one node that wait for the end of a stall."""
+
+    def __init__(self, pace: Pace) -> None:
+        self.slots: dict[ReplySlot, None] = {}
+        """The held writes, each the first of its backlog, in the order of arrival."""
+        self._pace = pace
+
+    def hold(self, slot: ReplySlot, now: int) -> bool:
+        """Holds a plain write that must not begin now; returns whether it did."""
+        pace = self._pace
+        if not (pace.are_writes_stalled or self.slots or pace.is_held_up(now)):
+            return False
+        if slot.kind is not Write or slot.connection.is_gone:  # the latter are the node's own
+            return False
+        if slot in self.slots or self._must_wait(slot, now) or self.is_unwanted(slot):
+            self.slots[slot] = None
+            return True
+        return False
+
+    def take_released(self, now: int) -> list[ReplySlot]:
+        """Returns the writes that need not wait any more, those that may be slow last."""
+        if self._pace.are_writes_stalled:
+            return []
+        released = [slot for slot in self.slots if not self._must_wait(slot, now)]
+        for slot in released:
+            del self.slots[slot]
+        return sorted(released, key=_may_be_slow)
+
+    def deadline(self) -> int | None:
+        """Returns when to call `take_released`, unless the end of a stall causes a turn."""
+        if not self.slots or self._pace.are_writes_stalled:
+            return None
+        return min([slot.connection.active_at for slot in self.slots]) + RESEND_UNTIL_US
+
+    def is_unwanted(self, slot: ReplySlot) -> bool:
+        """Whether a request has met a long stall, and its client has closed the connection."""
+        connection = slot.connection
+        return (
+            connection.has_input_ended
+            and connection.active_at <= self._pace.long_stall_at
+            and not slot.is_muted
+        )
+
+    def _must_wait(self, slot: ReplySlot, now: int) -> bool:
+        connection = slot.connection
+        return self._pace.are_writes_stalled or (
+            RESEND_FROM_US <= now - connection.active_at < RESEND_UNTIL_US
+            and not connection.has_begun_write
+            and connection.may_resend
+        )
+
+
+def may_write_twice(connection: Connection) -> bool:
+    """Whether a write could be executed twice if this client were left without a reply."""
+    if not connection.may_resend:
+        return False
+    if connection.has_begun_write:
+        return True
+    return connection.is_congested and any(slot.kind is Write for _, slot in connection.backlog)
+
+
+def has_muted_write(connection: Connection) -> bool:
+    """Whether the backlog has a write whose client would not see it being refused."""
+    return any(slot.is_muted and slot.kind is Write for _, slot in connection.backlog)
+
+
+def _may_be_slow(slot: ReplySlot) -> bool:
+    return bool(slot.connection.backlog[0][0].cost_keys)

@@ -1,0 +1,258 @@
+"""A command that the receiving node executes itself: its definition, and the context of a call.
+
+A module of commands has a `NodeFamily`, which `node.parts` lists. A command is one definition:
+
+    @CONNECTION.command("QUIT", "fast noscript no_auth", "Ends the connection.", Trait.NOT_QUEUED)
+    def quit_(context):
+        context.close()
+        return OK
+
+The traits (`node.traits`) follow syntax, flags and summary. The function gets a `NodeContext` and
+the arguments as bytes; if the syntax has optional ones, it takes any number. It reaches its feature
+with `context.part`. It returns a reply, a request or a wait (`CommandResult`), or raises a
+`RefusedError`.
+
+A command that takes a password also needs a rule in `calls.shown_arguments`, which hides passwords
+from `SLOWLOG` and `MONITOR`. Those rules go by name, because they also have to work inside a batch
+that cannot be parsed.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, TypeAlias
+
+from quorate.kv.acl.users import User
+from quorate.kv.errors import printable
+from quorate.kv.table.definition import Command, Definition
+from quorate.kv.table.subcommands import Subcommands
+from quorate.kv.table.syntax import Syntax
+from quorate.node.calls.requests import Immediate, Read, Request, Write
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.connections.input import Wait
+from quorate.node.connections.state import ConnectionState
+from quorate.node.connections.waiter import Waiter
+from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
+from quorate.node.requests.parser import Arguments, Parser
+from quorate.node.traits import Trait
+from quorate.node.turn import NodeParts, PartT
+from quorate.protocol.replies import Reply
+from quorate.wire.resp_reply import encode_reply
+
+Credentials = tuple[bytes, bytes]
+"""Name and password."""
+
+
+class Barrier:
+    """A request whose reply the later requests of its connection wait for."""
+
+    def __init__(
+        self, request: Request, finish: Callable[[ReplySlot, int], None] | None = None
+    ) -> None:
+        self.request = request
+        self.finish = finish
+        """Gets the slot and the time before the reply is sent, and may replace the reply."""
+
+
+CommandResult: TypeAlias = "Reply | Immediate | Request | Barrier | Wait | Waiter"
+"""What a command's function returns: a reply, as a value or encoded; a request, which needs other
+nodes; a wait, after which the function is called again; or a call that waits for an element."""
+NodeRun: TypeAlias = "Callable[..., CommandResult]"
+"""Takes a `NodeContext` and the arguments."""
+
+
+class Admission(NamedTuple):
+    """What the `Authorizer` has to learn from the arguments of a call."""
+
+    check: Callable[[User, Arguments, Parser], None] | None = None
+    """Raises `DeniedError` unless a user may make the call. It replaces the check of the command's
+    own name."""
+    parts: Callable[[Arguments, Parser], list[tuple[Definition, Arguments]]] | None = None
+    """Returns the calls inside it that its function checks and refuses one by one."""
+    credentials: Callable[[Arguments], Credentials | None] | None = None
+    """Returns the name and password with which the call logs in, if any."""
+    is_write: Callable[[Arguments, int], bool] | None = None
+    """Whether the call is a write at a feature level, although no flag says so."""
+    rule_error: str = ""
+    """If not empty, the error for any ACL rule that names the command."""
+
+
+BY_RULES = Admission()
+
+
+class NodeCommand(Definition):
+    """A command that the receiving node executes itself."""
+
+    def __init__(  # noqa: PLR0913 - one for each trait
+        self,
+        syntax: str,
+        flags: str,
+        summary: str,
+        run: NodeRun,
+        *,
+        group: str,
+        level: int,
+        keys: str,
+        subcommands: Subcommands[Any] | None,
+        traits: tuple[Trait, ...],
+        is_raw: bool,
+        admission: Admission,
+    ) -> None:
+        super().__init__(
+            Syntax(syntax),
+            flags,
+            summary,
+            group=group,
+            level=level,
+            keys=keys,
+            subcommands=subcommands,
+        )
+        self.run = run
+        self.traits = traits
+        self.is_raw = is_raw
+        """Whether `run` gets only the context, which avoids copying very many arguments."""
+        self.admission = admission
+
+
+class NodeFamily:
+    """The node commands of one module.
+
+    Args:
+        group: the name of their group in Redis.
+        title: the heading of their section in the manual.
+        traits: the traits that all of them have.
+    """
+
+    def __init__(self, group: str, title: str, *traits: Trait) -> None:
+        self.group = group
+        self.title = title
+        self.commands: dict[bytes, NodeCommand] = {}
+        """The definitions, by name in capitals."""
+        self._traits = traits
+
+    def command(
+        self,
+        syntax: str,
+        flags: str,
+        summary: str,
+        *traits: Trait,
+        level: int = 1,
+        keys: str = "r",
+        subcommands: Subcommands[Any] | None = None,
+        is_raw: bool = False,
+        admission: Admission = BY_RULES,
+    ) -> Callable[[NodeRun], NodeRun]:
+        """Returns a decorator that makes a function the definition of a command.
+
+        `Definition` and `NodeCommand` explain the arguments.
+        """
+
+        def define(run: NodeRun) -> NodeRun:
+            command = NodeCommand(
+                syntax,
+                flags,
+                summary,
+                run,
+                group=self.group,
+                level=level,
+                keys=keys,
+                subcommands=subcommands,
+                traits=self._traits + traits,
+                is_raw=is_raw,
+                admission=admission,
+            )
+            self.commands[command.name.upper().encode()] = command
+            return run
+
+        return define
+
+
+def admission_of(command: Definition) -> Admission:
+    return command.admission if isinstance(command, NodeCommand) else BY_RULES
+
+
+def needs_cluster(command: Definition) -> bool:
+    """Whether a command reads or writes the data."""
+    return isinstance(command, Command) or Trait.ON_DATA in command.traits
+
+
+class NodeContext:
+    """One call of a node command."""
+
+    __slots__ = ("arguments", "connection", "is_queued", "node", "now", "parser", "size")
+
+    def __init__(
+        self,
+        node: NodeParts,
+        parser: Parser,
+        connection: Connection,
+        arguments: Arguments,
+        size: int,
+        now: int,
+    ) -> None:
+        self.node = node
+        self.parser = parser
+        self.connection = connection
+        self.arguments = arguments
+        """Its name, in capitals, and its arguments."""
+        self.size = size
+        """Its memory in bytes. A command adds any other memory that its request keeps."""
+        self.now = now
+        self.is_queued = False
+        """Whether it came between `MULTI` and `EXEC`. If so, it has to return a reply."""
+
+    @property
+    def state(self) -> ConnectionState:
+        return self.connection.state
+
+    @property
+    def level(self) -> int:
+        """The feature level of the cluster."""
+        return self.parser.level
+
+    def part(self, kind: type[PartT]) -> PartT:
+        """Returns the node's part of a class, or a shared object such as its `Overview`."""
+        return self.node.get(kind)
+
+    def audit(self, shown: int = MAX_AUDITED_WORDS, rest: Sequence[str] = ()) -> None:
+        """Writes the call to the node's log: `shown` arguments, then `rest` for the secrets."""
+        texts = [printable(argument) for argument in self.arguments[:shown]]
+        self.node.turn.ready.log(audit_line(self.connection, [*texts, *rest]))
+
+    def close(self) -> None:
+        """Closes the connection after the reply."""
+        self.connection.unread.clear()
+        self.connection.closing = True
+
+    # ------------------------------------------------------------------ running commands
+
+    def run(self, command: NodeCommand) -> CommandResult:
+        """Executes the call. The caller has checked the number of arguments.
+
+        Raises:
+            RefusedError: the call is wrong or refused.
+        """
+        arguments = self.arguments
+        is_bare = command.is_raw or len(arguments) == 1
+        result = command.run(self) if is_bare else command.run(self, *arguments[1:])
+        if Trait.AUDITED in command.traits_of(arguments):
+            self.audit()
+        return result
+
+    def encode(self, reply: "Reply | Immediate") -> bytes:
+        """Encodes a reply in the protocol that the connection has after the call."""
+        if isinstance(reply, Immediate):
+            return reply.reply
+        return encode_reply(reply, self.connection.state.protocol)
+
+    def inner(self, arguments: Arguments, size: int) -> "NodeContext":
+        """Returns the context of a call inside this one."""
+        return NodeContext(self.node, self.parser, self.connection, arguments, size, self.now)
+
+    def parse_inner(self, command: Definition, arguments: Arguments, size: int) -> Read | Write:
+        """Returns the request for a command on the data, or one with `Trait.WRITE`."""
+        if isinstance(command, Command):
+            return self.parser.parse(command, arguments, self.connection.state, size)
+        assert isinstance(command, NodeCommand)
+        command.syntax.check_length(arguments)
+        write = self.inner(arguments, size).run(command)
+        assert isinstance(write, Write)
+        return write
