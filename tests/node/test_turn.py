@@ -39,8 +39,8 @@ def test_a_sleeping_part_gets_its_timer_and_no_step(cluster, part):
     cluster.run(SECOND)
     assert (part.turns, part.timers) == (turns, [(0, at)])
     part.wake()
-    cluster.run(SECOND)
-    assert part.turns > turns
+    part.parts.run_turn(cluster.now, ends_batch=True)
+    assert part.turns == turns + 1
 
 
 @pytest.mark.parametrize("delays", [[5, 9], [9, 5], [5, 9, 5], range(1, 3 * SPARE_TIMERS)])
@@ -73,6 +73,7 @@ def test_a_read_index_is_reported_once_unless_it_is_cancelled(cluster, part):
     reads, reported = part.parts.get(PendingRequests).reads, []
     cancelled, kept = reads.request_index(reported.append), reads.request_index(reported.append)
     reads.cancel(cancelled)
+    part.set_timer(cluster.now + 1)  # causes a turn
     cluster.run(SECOND)
     assert reported == [kept]
 

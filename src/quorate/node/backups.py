@@ -247,7 +247,7 @@ class Backups(NodePart):
 
 # ---------------------------------------------------------------------- the command
 
-BACKUPS = NodeFamily("quorate", "Backups", Trait.NOT_IN_TRANSACTION)
+BACKUPS = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION)
 _BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
 
 

@@ -21,7 +21,6 @@ from quorate.protocol.levels import Since
 
 BLOCKING = NodeFamily(
     "quorate",
-    "Blocking commands in sessions",
     Trait.ON_DATA,
     Trait.NOT_IN_TRANSACTION,
     Trait.NO_RULE,

@@ -18,7 +18,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
-CLIENTS = NodeFamily("connection", "Clients")
+CLIENTS = NodeFamily("connection")
 _CLIENT = Subcommands[Reply]("CLIENT", "connection")
 _ADMIN = "admin connection"
 

@@ -26,7 +26,7 @@ from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.replies import OK, Reply, SimpleString
 from quorate.raft.configuration import MAX_NODE_ID, ConfigurationError, Member, NodeId
 
-DISCOVERY = NodeFamily("quorate", "The node and its cluster", Trait.NOT_IN_TRANSACTION)
+DISCOVERY = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION)
 
 
 @DISCOVERY.command(
@@ -99,7 +99,7 @@ def metrics(context: NodeContext) -> Reply:
 
 # ---------------------------------------------------------------------- for operators
 
-ADMINISTRATION = NodeFamily("quorate", "Administration", Trait.NOT_IN_TRANSACTION)
+ADMINISTRATION = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION)
 _FLAGS = "admin noscript @quorate"
 
 _MAX_TEXT_BYTES = 256  # of an address or a data id, as in the hello of a peer

@@ -30,7 +30,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.protocol.status import Statistics
 
-SETTINGS = NodeFamily("server", "Settings")
+SETTINGS = NodeFamily("server")
 _CONFIG = Subcommands[Barrier]("CONFIG", "admin")
 
 ValueT = TypeVar("ValueT")

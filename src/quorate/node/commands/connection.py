@@ -15,7 +15,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
-CONNECTION = NodeFamily("connection", "The connection")
+CONNECTION = NodeFamily("connection")
 
 _PONG: Final = SimpleString("PONG")
 

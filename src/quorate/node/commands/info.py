@@ -16,7 +16,7 @@ from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics
 
-INFORMATION = NodeFamily("server", "Information")
+INFORMATION = NodeFamily("server")
 
 _LONGEST_NAME = 16
 _DEFAULT_SECTIONS = [section for section in SECTIONS if section.is_default]

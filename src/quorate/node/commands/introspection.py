@@ -18,7 +18,7 @@ from quorate.protocol.replies import Reply, Shape, Shaped, SimpleString
 from quorate.slices import in_parts
 from quorate.wire.resp_reply import RespVersion, encode_array, encode_null, encode_reply
 
-INTROSPECTION = NodeFamily("server", "The commands themselves")
+INTROSPECTION = NodeFamily("server")
 _COMMAND = Subcommands[Immediate]("COMMAND", "connection")
 
 _MAX_PATTERN_BYTES = 256

@@ -16,7 +16,7 @@ from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
-MONITORING = NodeFamily("server", "Monitoring")
+MONITORING = NodeFamily("server")
 _SLOWLOG = Subcommands[Reply]("SLOWLOG", "admin")
 _LATENCY = Subcommands[Reply]("LATENCY", "admin")
 

@@ -14,7 +14,7 @@ from quorate.node.requests.node_command import NodeContext, NodeFamily
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
-SENTINELS = NodeFamily("server", "Sentinel")
+SENTINELS = NodeFamily("server")
 _SENTINEL = Subcommands[Reply]("SENTINEL", None)
 
 

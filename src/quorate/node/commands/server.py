@@ -15,7 +15,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.integers import is_integer, matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 
-SERVER = NodeFamily("server", "The node")
+SERVER = NodeFamily("server")
 
 _SYNC_POLL_US = 1000
 
@@ -133,7 +133,7 @@ def request_snapshot(context: NodeContext) -> Reply:
 
 # ---------------------------------------------------------------------- DEBUG blocks the node
 
-DEBUGGING = NodeFamily("server", "For tests")
+DEBUGGING = NodeFamily("server")
 _DEBUG = Subcommands[Reply](
     "DEBUG", None, error="DEBUG has two subcommands: SLEEP <seconds>, and STATE"
 )

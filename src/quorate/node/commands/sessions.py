@@ -58,7 +58,7 @@ from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 from quorate.wire.resp_reply import encode_error
 
-SESSIONS = NodeFamily("quorate", "Sessions", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
+SESSIONS = NodeFamily("quorate", Trait.NOT_IN_TRANSACTION, Trait.NO_RULE)
 
 MAX_BATCH_COMMANDS: Final = 1024
 
@@ -243,7 +243,6 @@ def _batched_calls(arguments: Arguments) -> list[Arguments]:
 
 STATELESS_TRANSACTIONS = NodeFamily(
     "quorate",
-    "Transactions in one request",
     Trait.NOT_IN_TRANSACTION,
     Trait.ON_DATA,
     Trait.NO_RULE,

@@ -27,7 +27,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.wire.resp_reply import encode_error
 
-TRANSACTIONS = NodeFamily("transactions", "Transactions")
+TRANSACTIONS = NodeFamily("transactions")
 
 
 @TRANSACTIONS.command(

@@ -37,7 +37,7 @@ from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 from quorate.wire.resp_reply import RespVersion
 
-LOGIN = NodeFamily("connection", "Logging in", Trait.ABOUT_USERS)
+LOGIN = NodeFamily("connection", Trait.ABOUT_USERS)
 
 
 def _credentials_of_auth(arguments: Arguments) -> Credentials:
@@ -153,7 +153,7 @@ def _protocol_version(version: bytes) -> RespVersion:
 
 # ---------------------------------------------------------------------- ACL
 
-USERS = NodeFamily("server", "Users")
+USERS = NodeFamily("server")
 _ACL = Subcommands[CommandResult]("ACL", "admin")
 
 _MAX_PASSWORD_BITS = 4096

@@ -28,7 +28,6 @@ from quorate.protocol.replies import Reply
 
 SUBSCRIPTIONS = NodeFamily(
     "pubsub",
-    "Subscriptions",
     Trait.WHILE_SUBSCRIBED,
     Trait.NOT_IN_TRANSACTION,
     Trait.SHOWN_IF_VALID,

@@ -20,7 +20,7 @@ class ServingState:
         """Whether reads through it time out."""
         self.is_far_behind = False
         """Whether it lacks what a majority applied long ago; see `replica.pace`."""
-        self.is_healing_ordered = False
+        self.is_healing_requested = False
         """Whether the driver has to end the node, and to set its files aside."""
         self._data_id = data_id
 

@@ -113,17 +113,10 @@ class NodeCommand(Definition):
 
 
 class NodeFamily:
-    """The node commands of one module.
+    """Node commands with the name of their group in Redis, and the traits that all of them have."""
 
-    Args:
-        group: the name of their group in Redis.
-        title: the heading of their section in the manual.
-        traits: the traits that all of them have.
-    """
-
-    def __init__(self, group: str, title: str, *traits: Trait) -> None:
+    def __init__(self, group: str, *traits: Trait) -> None:
         self.group = group
-        self.title = title
         self.commands: dict[bytes, NodeCommand] = {}
         """The definitions, by name in capitals."""
         self._traits = traits
