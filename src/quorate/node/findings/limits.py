@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from quorate.compilation import HOW_TO_COMPILE
 from quorate.node.findings.definition import FindingFamily, Occurrence
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.refusals import advice_on
@@ -136,7 +135,8 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     "warning",
     cause="the node listens beyond loopback, and its core is not compiled, so it is two to four "
     "times slower",
-    action=f"{HOW_TO_COMPILE}; then restart the node, without QUORATE_COMPILE=0",
+    action="in Quorate's source, with a C compiler, run `QUORATE_COMPILE=1 pip install "
+    "--force-reinstall --no-deps .`; then restart the node, without QUORATE_COMPILE=0",
 )
 def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
     # A release without findings has other ways to compile, or none.
