@@ -19,7 +19,6 @@ INTRODUCTION = """\
 without a majority. Nodes of earlier releases omit some fields.
 
 """
-HEADING = "| field | type | meaning |\n|---|---|---|\n"
 JSON_TYPES = {bool: "boolean", int: "integer", str: "string", NoneType: "null"}
 
 
