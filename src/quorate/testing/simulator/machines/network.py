@@ -194,6 +194,9 @@ class Network:
         """Adds a delay to each message on some links."""
         self._delays.update(dict.fromkeys(links, delay_us))
 
+    def count_slow_links(self, sender: NodeId) -> int:
+        return sum(link[0] == sender for link in self._delays)
+
     def speed_up(self, links: Iterable[Link]) -> None:
         """Undoes `slow_down`."""
         for link in links:

@@ -219,8 +219,8 @@ _PLACES = {"lock": 1, "semaphore": 2, "election": 1}
 _TTLS_US = (300_000, 300_000, 1_000_000)
 """Shorter than programs may choose, so that leases end often in a short run."""
 _MAX_FAILED_CALLS = 20
-"""After the faults, a waiter with the short lease starts over with the long one at this count. A
-leader on a slow line may commit fewer entries than the renewals of short leases need."""
+"""A leader on slow links may commit fewer entries than the renewals of short leases need. If such a
+leader outlasts the faults, a waiter starts over with the long lease after this many failures."""
 _LAST_TTL_US = 300_000_000
 """The last holders renew nothing, so that all nodes can catch up with the log."""
 _TIMEOUTS_US = (None, None, None, 0, 100_000, 1_000_000)
@@ -310,23 +310,27 @@ class _LockProcess:
             self._name.encode(), clerk, on_event=self._note_event, on_result=self._note_result
         )
 
-    def acquire(self, history: LockHistory, ttl_us: int) -> Program[Contender | None]:
-        """Waits for a lock; returns its holder, or None after a timeout, cancellation or error."""
+    def acquire(
+        self, history: LockHistory, ttl_us: int, *, is_patient: bool = False
+    ) -> Program[Contender | None]:
+        """Waits for a lock; returns its holder, or None after a timeout, cancellation or error.
+
+        A patient waiter has no timeout, and is not cancelled.
+        """
         rng, name = self._run.rng, self._locks.new_name(self._name)
-        is_last = ttl_us == _LAST_TTL_US
         contender = Contender(self._locks.terms(history, name, ttl_us))
         self._attempts[contender] = attempt = _Attempt(history, RecordedClaim(name, self._run.now))
 
         def begin(resume: Callable[[object], None]) -> None:
             attempt.resume = lambda result: self._process.after(1, partial(resume, result))
-            self.keeper.acquire(contender, None if is_last else rng.choice(_TIMEOUTS_US))
+            self.keeper.acquire(contender, None if is_patient else rng.choice(_TIMEOUTS_US))
             self._maybe_pause(ttl_us, "contenders paused before a reply")
 
-        if not is_last and rng.random() < _CANCELLATIONS:
+        if not is_patient and rng.random() < _CANCELLATIONS:
             self._process.after(rng.randrange(1, PAUSE_US), partial(self._cancel, contender))
         if not (yield begin):
             if attempt.failed_calls >= _MAX_FAILED_CALLS:
-                return (yield from self.acquire(history, max(_TTLS_US)))
+                return (yield from self.acquire(history, max(_TTLS_US), is_patient=True))
             return None
         self._maybe_pause(ttl_us, "holders paused")
         return contender
@@ -371,8 +375,7 @@ class _LockProcess:
         contender = lock_call.contender
         attempt = self._attempts[contender]
         self._process.after(0, partial(self._locks.check_believers, attempt.history))
-        is_short = contender.terms.ttl_us == min(_TTLS_US)
-        if isinstance(result, ClerkError) and is_short and self.have_faults_ended:
+        if isinstance(result, ClerkError) and self._is_lease_too_short(contender):
             attempt.failed_calls += 1
             if attempt.failed_calls == _MAX_FAILED_CALLS:
                 self._process.after(0, partial(self._cancel, contender))
@@ -386,6 +389,16 @@ class _LockProcess:
         if lock_call.action is LockAction.RELEASE and not isinstance(result, ClerkError):
             self._run.counts["releases"] += 1
             attempt.claim.released = self._run.now
+
+    def _is_lease_too_short(self, contender: Contender) -> bool:
+        if not self.have_faults_ended or contender.terms.ttl_us > min(_TTLS_US):
+            return False
+        cluster = self._run.cluster
+        return any(
+            2 * cluster.network.count_slow_links(server.id) > len(cluster.in_use)
+            for server in cluster.in_use
+            if server.node is not None and server.node.raft.is_leader
+        )
 
     def _note_event(self, event: LockEvent) -> None:
         contender, counts = event.contender, self._run.counts
@@ -450,7 +463,7 @@ def hold_all(run: CoordinationRun, locks: Locks, clerk: SimulatedClerk) -> Progr
     process = _LockProcess("last", run, locks, clerk)
     for history in locks.histories:
         for _ in range(history.places):
-            while (yield from process.acquire(history, _LAST_TTL_US)) is None:
+            while (yield from process.acquire(history, _LAST_TTL_US, is_patient=True)) is None:
                 yield PAUSE_US
 
 
