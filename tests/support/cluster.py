@@ -117,6 +117,7 @@ class Cluster:
     @contextlib.contextmanager
     def paused(self, *nodes):
         """Stops processes until the context is left; their sockets stay open."""
+        assert set(nodes) <= set(self.local.running)
         self.local.pause(*nodes)
         try:
             yield

@@ -8,9 +8,9 @@ the sections are encoded from the live object as they are fetched, and the repli
 back until the last one (`Service.holds_entries`). Queries go on. Equal states give equal sections,
 so their hash is the digest.
 
-Until a version is in force, no snapshot stores what it adds, although a new release may already set
-that, for example while it replays old commands. So nodes differ in those fields, and each resets
-them before `upgrade` runs. The state is then that of a node that has just restored a snapshot.
+Snapshots leave out the fields of a version that is not in force yet. But a new release may already
+set those fields, for example while it replays old commands. So nodes differ in them, and each node
+resets them to their defaults before `upgrade` runs, as if it had just restored a snapshot.
 """
 
 import hashlib

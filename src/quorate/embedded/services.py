@@ -35,7 +35,6 @@ class QueryFailure(msgspec.Struct, frozen=True):
 
 
 def class_service(host: ClassHost) -> Service:
-    """Returns the service that replicates a class."""
     return Service(
         lambda: ServedClass(host),
         _encode_machine_reply,
@@ -46,7 +45,6 @@ def class_service(host: ClassHost) -> Service:
 
 
 def machine_service(new_machine: Callable[[], StateMachine[Any, Any]]) -> Service:
-    """Returns the service that replicates a state machine."""
     return Service(lambda: _ServedMachine(new_machine()), _encode_machine_reply)
 
 

@@ -147,5 +147,4 @@ def _text_of(frozen: object) -> str:
 
 
 def shorten(text: str, length: int = _MAX_SHOWN) -> str:
-    """Cuts a text to a length."""
     return text if len(text) <= length else text[: length - 1] + "…"

@@ -99,4 +99,4 @@ class RunLoop(ABC):
         """Returns the failure of a wait."""
 
     def _after_poll(self) -> None:  # noqa: B027 - optional
-        """Restarts servers, in a world whose disk faults may still end one during a wait."""
+        """May restart servers: an earlier disk fault can still end one during a wait."""

@@ -111,7 +111,7 @@ class World(RunLoop):
         self._clients: dict[str, Client] = {}
         """By name, in the order in which they start."""
         self._features: list[Workload] = []
-        """The workloads that are checked first: a check may measure `memory_in_keys`."""
+        """The workloads that are checked first, since `memory_in_keys` may depend on the check."""
         self._histories: list[Workload] = []
         """The workloads that are checked last, after the nodes' states and memory."""
         self._appends = AppendWorkload(cluster, self._dial, options, rng)

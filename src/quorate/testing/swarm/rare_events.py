@@ -263,7 +263,7 @@ RARE_EVENTS = (
     RareEvent("a Clerk's request for a session is lost", Writes, "opening_lost"),
     # Queues, messages and caches
     RareEvent(
-        "an attempt finds nothing", Claims, "note", lambda _turns, attempt: attempt.was_empty
+        "an attempt finds nothing", Claims, "note", lambda _claims, attempt: attempt.was_empty
     ),
     RareEvent("a node loses an element to another node", Claims, "_note_loss"),
     RareEvent("an attempt outlasts its client's wait", Attempts, "discard"),
@@ -286,7 +286,10 @@ RARE_EVENTS = (
     ),
     RareEvent("a leader drops an absent node's subscribers", AbsentNodes, "_answered"),
     RareEvent(
-        "a change of subscriptions is repeated", CountWriter, "reset", lambda rows: rows.has_batch
+        "a change of subscriptions is repeated",
+        CountWriter,
+        "reset",
+        lambda writer: writer.has_batch,
     ),
     RareEvent(
         "a node closes its trackers",

@@ -1,7 +1,7 @@
 """Runs the nodes of a `TemporaryCluster`, keeps track of their faults, and cleans them.
 
-Between two tests, ordinary commands remove what the first has left. Only if that is impossible is
-a new cluster founded, at the same addresses.
+Between two tests, ordinary commands remove the first test's data and settings. If they fail, a new
+cluster is founded at the same addresses.
 """
 
 import asyncio
@@ -125,7 +125,7 @@ class Supervisor(ProxiedCluster):
 
         try:
             await poll(all_answer, TIMEOUT_S)
-            self._note_initialized()
+            self._note_initialized()  # a node that loses its data must not found the cluster again
         except TimeoutError:
             raise LocalClusterError(f"a node has not started within {TIMEOUT_S:g} s") from None
         if self._majority() & set(nodes):

@@ -211,7 +211,7 @@ class LocalCluster:
             _reap(process)
 
     def pause(self, *nodes: NodeId) -> None:
-        """Freezes nodes (SIGSTOP), and waits until they stand still. Their sockets stay open."""
+        """Freezes the nodes that run (SIGSTOP), and waits for that. Their sockets stay open."""
         working = (set(nodes) & set(self.running)) - self._paused
         self._paused |= working
         processes = [self._processes[node] for node in working]

@@ -457,7 +457,6 @@ Kind = Callable[[FaultKinds], bool]
 
 
 def name_of(kind: Kind) -> str:
-    """Returns the name of a kind of fault."""
     return kind.__name__.replace("_", " ")
 
 
