@@ -80,11 +80,14 @@ def test_no_summary_is_cut_off(group):
 
 
 @pytest.mark.long
-def test_the_help_imports_no_command():
+def test_the_help_imports_no_command(monkeypatch):
+    monkeypatch.setenv("QUORATE_COMPILE", "1")
+    monkeypatch.setenv("QUORATE_SERVERS", "127.0.0.1:1")
     program = "import sys; from quorate.cli.main import run; run(['--help']); print(*sys.modules)"
     words = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert "acknowledge" in words
     assert {command.module for command in COMMANDS.values()}.isdisjoint(words)
+    assert "quorate.admin.survey" not in words
 
 
 # --------------------------------------------------------------------- streams

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from quorate.cli.common.parameters import variables_of
+from quorate.cli.common.parameters import CLUSTER_VARIABLES, variables_of
 from quorate.compilation import COMPILE_VARIABLE
 
 _PREFIX = "QUORATE_"
@@ -24,11 +24,8 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
         for name in sorted(environment)
         if name.startswith(_PREFIX) and not _SET_BY_KUBERNETES.fullmatch(name)
     ]
-    if not candidates:  # then `quorate --help` imports no client
-        return
-    from quorate.cli.common.cluster_options import CLUSTER_VARIABLES  # noqa: PLC0415
-
-    known = [*CLUSTER_VARIABLES, COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE, TOKEN_VARIABLE]
+    known = [COMPILE_VARIABLE, SOURCE_PASSWORD_VARIABLE, TOKEN_VARIABLE]
+    known += CLUSTER_VARIABLES.values()
     if set(candidates) <= {*known}:
         return
     # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.

@@ -26,7 +26,7 @@ from quorate.admin.survey import (
     common_cluster,
     statuses_in,
 )
-from quorate.cli.common.parameters import Directory
+from quorate.cli.common.parameters import CLUSTER_VARIABLES, Directory
 from quorate.client.connection.access import (
     ANONYMOUS,
     Access,
@@ -84,8 +84,6 @@ _OPTIONS: dict[str, dict[str, Any]] = {
         "help": f"A file with the password. Or set {PASSWORD_VARIABLE} to the password itself.",
     },
 }
-_VARIABLES = {name: f"QUORATE_{name.upper()}" for name in _OPTIONS}
-CLUSTER_VARIABLES = (*_VARIABLES.values(), PASSWORD_VARIABLE)
 
 
 def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callable[..., Any]:
@@ -125,7 +123,7 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
         parameter = "key_file" if name == "key" else name  # some commands have an argument KEY
         flag = f"--{name.replace('_', '-')}"
         option = click.option(
-            flag, parameter, envvar=_VARIABLES[name], show_envvar=True, **settings
+            flag, parameter, envvar=CLUSTER_VARIABLES[name], show_envvar=True, **settings
         )
         option(with_access)
     return with_access

@@ -14,6 +14,22 @@ from quorate.admin.errors import ExitStatus
 from quorate.raft.configuration import MAX_NODE_ID
 from quorate.runtime.files.system_errors import directory_name_problem
 
+CLUSTER_VARIABLES = {
+    name: f"QUORATE_{name.upper()}"
+    for name in (
+        "servers",
+        "tls",
+        "tls_dir",
+        "ca",
+        "cert",
+        "key",
+        "user",
+        "password",
+        "password_file",
+    )
+}
+"""The variables of `cluster_options`. They are here so that `quorate --help` imports no client."""
+
 
 def show_help_without_command(ctx: click.Context) -> None:
     """Prints the help of a command group and exits with a usage error if no command was given."""
