@@ -261,7 +261,7 @@ def describe_builds(statuses: Sequence[NodeStatus]) -> str:
     for node in statuses:
         nodes.setdefault(node.build, []).append(str(node.id))
     parts = [f"{build} on node {', '.join(ids)}" for build, ids in nodes.items()]
-    advice = " `make compile` in a clone makes it faster." if "interpreted" in nodes else ""
+    advice = " Installed with QUORATE_COMPILE=1, it is faster." if "interpreted" in nodes else ""
     return f"The core is {', and '.join(parts)}.{advice}" if parts else ""
 
 
