@@ -16,7 +16,6 @@ from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import check_new_node
 from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
 from quorate.admin.survey import has_majority
-from quorate.node.monitoring.serving_state import NOT_REMOVED
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB
@@ -123,7 +122,8 @@ async def _check_supports_request(leader: LeaderClient, server: str, found: Node
     reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
     if reply is None:
         raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
-    if isinstance(reply, ErrorReply) and reply.text != NOT_REMOVED:
+    # A release without the request answers `ERR` or `NOTLEADER`.
+    if isinstance(reply, ErrorReply) and reply.code != "TRYAGAIN":
         raise _refusal(
             f"node {found.id} cannot be healed with this command ({reply.code} {reply.text}): "
             "stop it, start it with --join on an empty directory, and run `quorate member rejoin`"

@@ -112,7 +112,10 @@ class TransactionQuery(Query):
 
 
 def is_too_long(result: Reply) -> bool:
-    """Whether a read was refused because of its `max_reply_bytes`."""
+    """Whether a read was refused because of its `max_reply_bytes`.
+
+    Only the text tells: the released code is `ERR`, and an error passes through a script as text.
+    """
     return type(result) is ErrorReply and result.text.startswith(REPLY_TOO_LONG)
 
 

@@ -21,7 +21,7 @@ from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity
 from quorate.storage.segments import DEFAULT_SEGMENT_SIZE, segment_size_for
 
-DEFAULT_PERIOD_S = 1.0
+DEFAULT_ARCHIVE_PERIOD_S = 1.0
 """The time between two writes to the archive."""
 
 
@@ -43,7 +43,7 @@ class ArchiveSettings:
     """How much of its log a node keeps for an archive that is behind."""
     keep_ms: int | None = None
     """Points in time of this age stay restorable; None to remove nothing."""
-    period_s: float = DEFAULT_PERIOD_S
+    period_s: float = DEFAULT_ARCHIVE_PERIOD_S
     """The time between two writes, unless a full piece is ready sooner."""
 
 

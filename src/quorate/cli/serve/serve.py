@@ -47,7 +47,12 @@ from quorate.replica.replicated_state import UnknownLevelError
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.replica.state_machine import ApplyError, IncompatibleClassError
 from quorate.runtime.tls_settings import TLS_MODES, CertificateError
-from quorate.server.config import DEFAULT_PERIOD_S, ServerConfig, ServerEnvironment, StartError
+from quorate.server.config import (
+    DEFAULT_ARCHIVE_PERIOD_S,
+    ServerConfig,
+    ServerEnvironment,
+    StartError,
+)
 from quorate.server.ports.listening import CannotListenError
 from quorate.server.process.memory_tuning import make_threads_small
 from quorate.server.serve import run_server
@@ -369,7 +374,7 @@ class _ServeCommand(click.Command):
 @click.option(
     "--archive-period-s",
     type=Seconds(0.1, 3600),
-    default=DEFAULT_PERIOD_S,
+    default=DEFAULT_ARCHIVE_PERIOD_S,
     envvar="QUORATE_ARCHIVE_PERIOD_S",
     help="The time between two writes to the archive. A longer one saves requests, and the archive "
     "lacks that much if all nodes are lost. Use the same value on all nodes.",

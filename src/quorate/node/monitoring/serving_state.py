@@ -5,7 +5,7 @@ from quorate.protocol.status import Quarantine
 
 UNCONFIRMED = "unconfirmed"
 BEHIND = "behind"
-NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"
+_NOT_REMOVED = "not now: this node has not learned that it was removed from the cluster"
 
 
 class ServingState:
@@ -40,5 +40,5 @@ class ServingState:
         if data_id != self._data_id.encode():
             raise RefusedError(f"this node does not have the data '{printable(data_id)}'")
         if not self.was_removed:  # until then the cluster may need its log and its vote
-            raise RefusedError(NOT_REMOVED, code="TRYAGAIN")
+            raise RefusedError(_NOT_REMOVED, code="TRYAGAIN")
         self.is_healing_requested = True

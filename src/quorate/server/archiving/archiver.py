@@ -18,7 +18,7 @@ from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.archiving.copiers import STANDBY_S, LogCopier, RepeatedWork, SnapshotCopier
 from quorate.server.archiving.losses import LossWatch, MemoryKeeper
-from quorate.server.config import DEFAULT_PERIOD_S, ArchiveSettings
+from quorate.server.config import DEFAULT_ARCHIVE_PERIOD_S, ArchiveSettings
 from quorate.storage.store import Store
 
 WRITER_LISTING_S = 10.0
@@ -107,7 +107,7 @@ class Archiver:
         self._node.replica.hold_log(after=sys.maxsize)
 
     async def _wait_for_entries(self) -> None:
-        until_s = _now_s() + (self._period_s if self._log.is_writer else DEFAULT_PERIOD_S)
+        until_s = _now_s() + (self._period_s if self._log.is_writer else DEFAULT_ARCHIVE_PERIOD_S)
         while _now_s() < until_s:
             await asyncio.sleep(_POLL_S)
             if self._log.is_writer and self._log.has_full_piece:
@@ -142,7 +142,7 @@ class Archiver:
         the held log outgrow its limit, and a takeover would then leave a gap.
         """
         copier = self._log
-        left_s = self._standby_s + (self._period_s - DEFAULT_PERIOD_S)
+        left_s = self._standby_s + (self._period_s - DEFAULT_ARCHIVE_PERIOD_S)
         while left_s > 0:
             is_piece_due, pause_s = copier.has_full_piece, min(left_s, self._standby_s)
             await asyncio.sleep(pause_s)
