@@ -1,7 +1,7 @@
 """Finds the definition of each request, has the `Authorizer` admit it, and runs it.
 
 A request joins an open transaction, is answered by this node alone, or goes to `PendingRequests`.
-This module knows no command by its name: see `node.commands` and `node.traits`.
+This module knows no command by its name: see `requests.node_command` and `node.traits`.
 """
 
 from functools import partial

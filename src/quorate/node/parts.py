@@ -1,6 +1,7 @@
 """The list of a node's parts with their commands, and the tables of all commands.
 
 A new feature needs one line in `PARTS`, usually at the end. `node.turn` explains what a part is.
+A part that requests reads or writes in `submit` belongs ahead of `PendingRequests`.
 """
 
 from quorate.kv import catalogue

@@ -20,7 +20,8 @@ from quorate.node.calls.requests import (
     Write,
 )
 from quorate.node.connection_table import ConnectionTable
-from quorate.node.connections.connection import Answers, Connection, ReplySlot
+from quorate.node.connections.connection import Connection, ReplySlot
+from quorate.node.monitoring.meter import Meter
 from quorate.node.requests.delayed_writes import HeldWrites, SlowWrites
 from quorate.node.requests.node_writes import NodeWrites
 from quorate.node.requests.own_session import OwnSession, PendingWrite
@@ -149,7 +150,8 @@ class PendingRequests(NodePart):
 
     def no_client(self) -> Connection:
         """Returns a closed connection, for writes that come from no client."""
-        connection = Connection(NO_CLIENT, self._limits, self._memory, Answers(), {})
+        answers = self.parts.get(Meter).answers
+        connection = Connection(NO_CLIENT, self._limits, self._memory, answers, {})
         connection.is_gone = True
         return connection
 

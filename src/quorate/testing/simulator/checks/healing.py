@@ -101,7 +101,7 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 method would lead to the simulator."""
 
 _OBJECTS = 1190
-"""A node without entries and sessions holds about 940, and a leader up to 150 more."""
+"""A node without entries and sessions holds about 960, and a leader up to 150 more."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
