@@ -1,6 +1,6 @@
 """Links between nodes: made, refused, broken and made again, over real sockets.
 
-`node/members/test_peer_admission.py` tests which nodes are accepted, and at which addresses.
+`test_peer_admission.py` tests which nodes are accepted, and at which addresses.
 """
 
 import asyncio
