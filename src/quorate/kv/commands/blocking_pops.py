@@ -17,8 +17,8 @@ from quorate.kv.table.parsing import keys_to_pop_after_timeout, parse_either, pa
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import NULL_ARRAY, Reply
 
-BLOCKING_LISTS = Family("list", "Blocking pops of lists")
-BLOCKING_SORTED_SETS = Family("sorted-set", "Blocking pops of sorted sets")
+BLOCKING_LISTS = Family("list")
+BLOCKING_SORTED_SETS = Family("sorted-set")
 _list_command = partial(BLOCKING_LISTS.command, level=Since.BLOCKING, is_raw=True)
 _sorted_command = partial(BLOCKING_SORTED_SETS.command, level=Since.BLOCKING, is_raw=True)
 

@@ -11,7 +11,7 @@ from quorate.kv.table.syntax import Options
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import Reply
 
-EXPIRY = Family("generic", "Time to live")
+EXPIRY = Family("generic")
 
 _OPTIONS = "[NX] [XX] [GT] [LT]"
 _UNKNOWN_OPTION = "Unsupported option {}"

@@ -26,7 +26,7 @@ from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 
-INSPECTION = Family("generic", "How values are kept")
+INSPECTION = Family("generic")
 _OBJECT = Subcommands[Reply]("OBJECT", "readonly generic")
 _MEMORY = Subcommands[Reply]("MEMORY", "readonly")
 

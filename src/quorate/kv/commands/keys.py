@@ -40,7 +40,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, SimpleString
 from quorate.slices import in_parts, pause_point
 
-KEYS = Family("generic", "Keys and databases")
+KEYS = Family("generic")
 INTERNAL = Family("internal")
 """The reads that a node makes on its own behalf."""
 

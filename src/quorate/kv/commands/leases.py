@@ -5,7 +5,7 @@ from quorate.kv.table.definition import Family
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
-LEASES = Family("server", "Tokens and leases")
+LEASES = Family("server")
 
 
 @LEASES.command(

@@ -11,7 +11,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts
 
-MESSAGES = Family("pubsub", "Messages")
+MESSAGES = Family("pubsub")
 _PUBSUB = Subcommands[Reply]("PUBSUB", "pubsub")
 
 _LISTED_STEPS = 10

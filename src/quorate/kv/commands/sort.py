@@ -29,7 +29,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
-SORTING = Family("generic", "Sorting")
+SORTING = Family("generic")
 _command = partial(SORTING.command, level=5, is_raw=True, keys=keys_to_sort)
 _SYNTAX = (
     "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA]"

@@ -29,7 +29,7 @@ from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply, Shape, Shaped, SimpleString
 
-FUNCTIONS = Family("scripting", "Functions")
+FUNCTIONS = Family("scripting")
 _running = partial(running_command, FUNCTIONS)
 _FUNCTION = Subcommands[Reply]("FUNCTION", "scripting")
 _changing = partial(_FUNCTION.define, flags="write scripting")

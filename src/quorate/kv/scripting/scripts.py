@@ -21,7 +21,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 
-SCRIPTS = Family("scripting", "Scripts")
+SCRIPTS = Family("scripting")
 running_command = partial(
     Family.command,
     flags="noscript may_replicate movablekeys",

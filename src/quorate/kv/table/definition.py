@@ -333,11 +333,9 @@ class Command(Definition):
 class Family:
     """The commands of one module."""
 
-    def __init__(self, group: str, title: str = "") -> None:
+    def __init__(self, group: str) -> None:
         self.group = group
         """The name of their group in Redis."""
-        self.title = title
-        """The heading of their section in the manual."""
         self.commands: dict[bytes, Command] = {}
         """The definitions, by name in capitals."""
 

@@ -23,7 +23,7 @@ from quorate.rdb import writer
 from quorate.rdb.values import ConsumerItem, EntryItem, StreamItem
 from quorate.slices import in_parts
 
-DUMPING = Family("generic", "Dumping a value")
+DUMPING = Family("generic")
 
 _PAYLOAD_STEPS: Final = 40
 _STRING_STEPS: Final = 5

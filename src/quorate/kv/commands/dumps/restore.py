@@ -28,7 +28,7 @@ from quorate.protocol.replies import OK, Reply
 from quorate.rdb.values import PART_MEMBERS
 from quorate.slices import pause_point
 
-RESTORING = Family("generic", "Restoring a value")
+RESTORING = Family("generic")
 
 _USAGE_OPTIONS: Final = frozenset({b"IDLETIME", b"FREQ"})
 """They exclude each other."""

@@ -16,7 +16,7 @@ from quorate.kv.table.parsing import parse_at_least, syntax_error
 from quorate.protocol.replies import OK, Reply
 from quorate.rdb.values import PART_MEMBERS, ConsumerItem, GroupItem, HistoryItem, StreamItem
 
-STREAM_LOADING = Family("stream", "Importing a stream")
+STREAM_LOADING = Family("stream")
 
 
 @STREAM_LOADING.command(

@@ -15,7 +15,7 @@ from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import NULL_ARRAY, DoubleText, Reply
 from quorate.slices import in_parts, pause_point
 
-GEO = Family("geo", "Positions on the earth")
+GEO = Family("geo")
 _command = partial(GEO.command, level=5, is_raw=True)
 
 POSITION_STEPS = 30

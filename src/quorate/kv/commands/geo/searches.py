@@ -32,7 +32,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, in_parts, pause_point
 
-GEO_SEARCHES = Family("geo", "Searches")
+GEO_SEARCHES = Family("geo")
 _command = partial(GEO_SEARCHES.command, level=5, is_raw=True, is_slow=True)
 
 

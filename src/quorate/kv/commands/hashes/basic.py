@@ -36,7 +36,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import OK, Reply, Shape, Shaped
 
-HASHES = Family("hash", "Hashes")
+HASHES = Family("hash")
 _command = partial(HASHES.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 7

@@ -18,7 +18,7 @@ from quorate.kv.table.parsing import parse_at_least
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 
-FIELD_EXPIRY = Family("hash", "Fields that expire")
+FIELD_EXPIRY = Family("hash")
 _command = partial(FIELD_EXPIRY.command, level=5, is_raw=True)
 
 FIELDS_SYNTAX: Final = "FIELDS numfields field [field ...]"

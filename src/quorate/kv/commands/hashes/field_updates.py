@@ -29,7 +29,7 @@ from quorate.kv.table.definition import Family, Returns
 from quorate.kv.table.parsing import parse_at_least, syntax_error
 from quorate.protocol.replies import Reply
 
-FIELD_UPDATES = Family("hash", "Reading or setting fields with their expiry")
+FIELD_UPDATES = Family("hash")
 _command = partial(FIELD_UPDATES.command, level=7, is_raw=True)
 
 _TIMES: Final = {

@@ -22,7 +22,7 @@ from quorate.kv.table.parsing import (
 from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 
-LISTS = Family("list", "Lists")
+LISTS = Family("list")
 _command = partial(LISTS.command, level=5, is_raw=True)
 
 _DROP_STEPS: Final = 1

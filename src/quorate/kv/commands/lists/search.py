@@ -21,7 +21,7 @@ from quorate.kv.table.parsing import parse_at_least, parse_either, parse_signed_
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
-LIST_SEARCH = Family("list", "Elements by their value")
+LIST_SEARCH = Family("list")
 _command = partial(LIST_SEARCH.command, level=5, is_raw=True)
 
 _FIRST_BLOCK: Final = 16

@@ -27,7 +27,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.slices import PART_ITEMS, pause_point
 
-SET_ALGEBRA = Family("set", "Combinations of sets")
+SET_ALGEBRA = Family("set")
 _command = partial(SET_ALGEBRA.command, level=5, is_raw=True, is_slow=True)
 
 _STORE_STEPS: Final = 5

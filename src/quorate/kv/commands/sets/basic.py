@@ -26,7 +26,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import parse_count, parse_signed_count, syntax_error
 from quorate.protocol.replies import Reply, Shape, Shaped
 
-SETS = Family("set", "Sets")
+SETS = Family("set")
 _command = partial(SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 7

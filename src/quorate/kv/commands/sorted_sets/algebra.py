@@ -33,7 +33,7 @@ from quorate.protocol.doubles import parse_double
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
-SORTED_ALGEBRA = Family("sorted-set", "Combinations of sorted sets")
+SORTED_ALGEBRA = Family("sorted-set")
 _command = partial(SORTED_ALGEBRA.command, level=5, is_raw=True)
 
 _READ_STEPS: Final = 2

@@ -32,7 +32,7 @@ from quorate.protocol.doubles import format_double, parse_double
 from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.slices import PART_ITEMS, pause_point
 
-SORTED_SETS = Family("sorted-set", "Sorted sets")
+SORTED_SETS = Family("sorted-set")
 _command = partial(SORTED_SETS.command, level=5, is_raw=True)
 
 _CHANGE_STEPS: Final = 19

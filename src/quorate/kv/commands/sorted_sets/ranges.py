@@ -21,7 +21,7 @@ from quorate.kv.table.syntax import as_keyword, parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import PART_ITEMS, pause_point
 
-SORTED_RANGES = Family("sorted-set", "Ranges")
+SORTED_RANGES = Family("sorted-set")
 _command = partial(SORTED_RANGES.command, level=5, is_raw=True)
 
 _BY_RANK: Final = b"BYRANK"

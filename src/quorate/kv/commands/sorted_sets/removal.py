@@ -15,7 +15,7 @@ from quorate.kv.table.definition import Family
 from quorate.kv.table.parsing import keys_to_pop, parse_count, parse_multi_pop, syntax_error
 from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 
-SORTED_REMOVAL = Family("sorted-set", "Pops and removal of ranges")
+SORTED_REMOVAL = Family("sorted-set")
 _command = partial(SORTED_REMOVAL.command, level=5, is_raw=True)
 
 _REMOVE_STEPS: Final = 9

@@ -26,7 +26,7 @@ from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 from quorate.protocol.stream_ids import MAX_ID, MIN_ID, format_id, make_id, next_id, split_id
 from quorate.slices import in_parts, pause_point
 
-STREAM_ENTRIES = Family("stream", "Streams")
+STREAM_ENTRIES = Family("stream")
 _command = partial(STREAM_ENTRIES.command, level=7, is_raw=True)
 
 DEFAULT_TRIM_LIMIT: Final = 100 * BLOCK_ENTRIES

@@ -24,7 +24,7 @@ from quorate.protocol.replies import Reply
 from quorate.protocol.reply_size import reply_bytes
 from quorate.protocol.stream_ids import format_id
 
-FEEDS = Family("quorate", "Change feeds")
+FEEDS = Family("quorate")
 _FEED = Subcommands[Reply]("QUORATE.FEED", "readonly stream")
 
 _CHANGE_STEPS: Final = 200

@@ -24,7 +24,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import pause_point
 
-STREAM_GROUPS = Family("stream", "Consumer groups")
+STREAM_GROUPS = Family("stream")
 _XGROUP = Subcommands[Reply]("XGROUP", "write stream")
 
 _CHANGE_STEPS: Final = 6 * ROW_STEPS

@@ -16,7 +16,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply, Shape, Shaped
 from quorate.protocol.stream_ids import MIN_ID, format_id
 
-STREAM_INFO = Family("stream", "Describing streams")
+STREAM_INFO = Family("stream")
 _XINFO = Subcommands[Reply]("XINFO", "readonly stream")
 
 _DEFAULT_COUNT = 10

@@ -35,7 +35,7 @@ from quorate.protocol.replies import NULL_ARRAY, Reply
 from quorate.protocol.stream_ids import MIN_ID, format_id
 from quorate.slices import in_parts, pause_point
 
-STREAM_PENDING = Family("stream", "Pending entries")
+STREAM_PENDING = Family("stream")
 _command = partial(STREAM_PENDING.command, level=7, is_raw=True)
 
 _ACKNOWLEDGE_STEPS: Final = 7 * ROW_STEPS

@@ -27,7 +27,7 @@ from quorate.protocol.replies import NULL_ARRAY, Reply, Shape, Shaped
 from quorate.protocol.stream_ids import format_id, next_id
 from quorate.slices import pause_point
 
-STREAM_READING = Family("stream", "Reading streams")
+STREAM_READING = Family("stream")
 _command = partial(STREAM_READING.command, level=7, is_raw=True, keys=keys_of_read)
 
 _BY_KEY: Final = Shape.PAIRED_MAP

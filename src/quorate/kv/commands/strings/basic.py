@@ -19,7 +19,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts, pause_point
 
-STRINGS = Family("string", "Strings")
+STRINGS = Family("string")
 
 EXPIRY_SYNTAX = (
     "EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds"

@@ -18,7 +18,7 @@ from quorate.kv.table.syntax import parse_integer
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
-BITFIELDS = Family("bitmap", "Integers in strings")
+BITFIELDS = Family("bitmap")
 
 _LENGTHS = {b"GET": 3, b"SET": 4, b"INCRBY": 4, b"OVERFLOW": 2}
 _OVERFLOWS = (b"WRAP", b"SAT", b"FAIL")

@@ -24,7 +24,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts, pause_point
 
-BITS = Family("bitmap", "Bits of strings")
+BITS = Family("bitmap")
 
 _OPERATIONS: dict[bytes, Callable[[int, int], int]] = {
     b"AND": operator.and_,

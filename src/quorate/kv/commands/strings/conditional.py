@@ -29,7 +29,7 @@ from quorate.kv.table.syntax import Syntax
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts
 
-CONDITIONAL = Family("string", "Conditional writes")
+CONDITIONAL = Family("string")
 _command = partial(CONDITIONAL.command, level=7)
 
 _MSETEX_OPTIONS: Final = f"[NX | XX] [{EXPIRY_SYNTAX} | KEEPTTL]"

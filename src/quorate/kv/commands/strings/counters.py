@@ -21,7 +21,7 @@ from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
-COUNTERS = Family("string", "Numbers in strings")
+COUNTERS = Family("string")
 _DECIMAL = b"%d"  # with a literal format, mypyc never frees a number of 63 bits
 _LONGEST_INTEGER: Final = 20
 _FLOAT_STEPS: Final = 300

@@ -25,7 +25,7 @@ from quorate.kv.table.definition import Family
 from quorate.protocol.replies import OK, Reply
 from quorate.slices import in_parts
 
-HYPERLOGLOGS = Family("hyperloglog", "HyperLogLogs")
+HYPERLOGLOGS = Family("hyperloglog")
 _command = partial(HYPERLOGLOGS.command, level=5, is_raw=True)
 
 _ELEMENT_STEPS: Final = 12

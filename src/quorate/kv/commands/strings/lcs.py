@@ -16,7 +16,7 @@ from quorate.kv.table.definition import Family
 from quorate.protocol.replies import Reply
 from quorate.slices import pause_point
 
-SUBSEQUENCES = Family("string", "Common subsequences")
+SUBSEQUENCES = Family("string")
 
 _MAX_CELLS = 128 * 1024 * 1024
 """The limit on the product of both lengths, as in Redis. The rows take one bit for each cell."""
