@@ -100,7 +100,7 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 """Types of objects that are not followed: code and the definitions of commands do not grow, and a
 method would lead to the simulator."""
 
-_OBJECTS = 1190
+_OBJECTS = 1213
 """A node without entries and sessions holds about 960, and a leader up to 150 more."""
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16

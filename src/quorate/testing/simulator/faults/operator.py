@@ -437,7 +437,7 @@ class _LateRequests:
             self._under_way.remove(request)
         for request, reply in zip(requests, replies[1:], strict=False):
             if isinstance(reply, ErrorReply):
-                self._counts[f"late order refused: {reply.code}"] += 1
+                self._counts[f"late request refused: {reply.code}"] += 1
             elif isinstance(replies[0], bytes):
                 arrived_in = _state_of(msgspec.json.decode(replies[0], type=NodeStatus))
                 if arrived_in != request.made_in:
@@ -446,4 +446,4 @@ class _LateRequests:
                         f"late request {text} was executed: it was given at (term, index of the "
                         f"members) {request.made_in}, and arrived at {arrived_in}"
                     )
-                self._counts["late order still valid"] += 1
+                self._counts["late request still valid"] += 1
