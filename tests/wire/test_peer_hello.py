@@ -33,9 +33,9 @@ def test_new_fields_are_appended_to_the_hello_of_the_first_release() -> None:
 def test_what_a_later_version_appended_is_ignored() -> None:
     body = msgspec.msgpack.encode([*msgspec.to_builtins(THEM), "new", [[1]]])
     assert decode_hello(body) == THEM
-    assert decode_refusal(msgspec.msgpack.encode(["why", True, False, False, 3])) == PeerRefusal(
-        "why", was_removed=True
-    )
+    assert decode_refusal(
+        msgspec.msgpack.encode(["why", True, False, False, None, 3])
+    ) == PeerRefusal("why", was_removed=True)
     assert decode_refusal(msgspec.msgpack.encode(["why"])) == PeerRefusal("why")
 
 

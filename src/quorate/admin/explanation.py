@@ -10,7 +10,7 @@ from types import MappingProxyType
 from quorate.admin.survey import NoStatus, best_informed, has_majority, is_status_of
 from quorate.client.connection.ask import leader_among
 from quorate.node.findings.catalogue import findings_of, summarize
-from quorate.node.findings.cluster import is_connection_refused, member_subject
+from quorate.node.findings.cluster import member_subject
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
 _FAR_BEHIND_ENTRIES = 1000
@@ -274,7 +274,7 @@ def _is_cut_off(
     If its machine runs and only the node does not, connections are refused.
     """
     links = [link for status in members for link in status.links if link.to == member.id]
-    closed = [is_connection_refused(link.trouble) for link in links if not link.is_up]
+    closed = [link.is_port_closed for link in links if not link.is_up]
     if member.client_address in errors:
         closed.append(errors[member.client_address].is_port_closed)
     return bool(closed) and not any(closed)

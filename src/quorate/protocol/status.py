@@ -4,6 +4,7 @@
 that is right for an earlier release. `make reference` puts the docstrings into the manual.
 """
 
+import enum
 from collections import Counter
 from collections.abc import Callable
 from typing import NamedTuple
@@ -77,6 +78,17 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a member runs `latest_version` with other types or commands."""
 
 
+class LinkFailure(enum.StrEnum):
+    """Why a link is down. A later release may send further codes."""
+
+    NOT_TRIED = "not-tried"
+    PORT_CLOSED = "port-closed"
+    DATA_LOST = "data-lost"
+    """The other node refuses this one, because it knows it by another data directory."""
+    REFUSED = "refused"
+    OTHER = "other"
+
+
 class LinkStatus(msgspec.Struct, frozen=True):
     """The connection over which this node sends to another one."""
 
@@ -90,6 +102,23 @@ class LinkStatus(msgspec.Struct, frozen=True):
     """Why it is down, and after a refusal what to do; empty while it is up."""
     losses: int = 0
     """How often it was lost in the last 10 minutes."""
+    failure: str = ""
+    """Why it is down: `not-tried`, `port-closed`, `data-lost`, `refused` or `other`. Empty while it
+    is up, and from an earlier release."""
+
+    @property
+    def is_untried(self) -> bool:
+        """Whether the first attempt to connect has not ended yet."""
+        if self.failure:
+            return self.failure == LinkFailure.NOT_TRIED
+        return self.trouble == LINK_NOT_MADE
+
+    @property
+    def is_port_closed(self) -> bool:
+        """Whether the other machine has answered that no process listens."""
+        if self.failure:
+            return self.failure == LinkFailure.PORT_CLOSED
+        return "Connection refused" in self.trouble
 
 
 class CertificateStatus(msgspec.Struct, frozen=True):

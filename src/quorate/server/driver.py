@@ -18,7 +18,7 @@ from quorate.kv.acl.users import Users
 from quorate.node.backup_jobs import BackupResult
 from quorate.node.node import Node
 from quorate.protocol.replies import Reply
-from quorate.protocol.status import Quarantine
+from quorate.protocol.status import LinkFailure, Quarantine
 from quorate.raft.configuration import Configuration, Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged, ChunkToSend, Envelope, LogWrite, ReceivedChunk
@@ -240,8 +240,8 @@ class Driver:
     def link_made(self, peer: NodeId) -> None:
         self._node.overview.link_made(peer)
 
-    def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
-        self._node.overview.link_failed(peer, failure, is_refused=is_refused)
+    def link_failed(self, peer: NodeId, failure: str, code: LinkFailure) -> None:
+        self._node.overview.link_failed(peer, failure, code)
 
     def peer_announced(self, hello: Hello) -> None:
         if not self._stopped:

@@ -31,6 +31,7 @@ class PeerRefusedError(PeerProtocolError):
         was_removed: whether the reason is that this node was removed from the cluster.
         is_outdated: whether the reason is that a later data directory of this node exists.
         has_data: whether the other node has an entry or a snapshot.
+        has_lost_data: whether the reason is that it knows this node by another data directory.
     """
 
     def __init__(
@@ -40,8 +41,10 @@ class PeerRefusedError(PeerProtocolError):
         was_removed: bool = False,
         is_outdated: bool = False,
         has_data: bool = False,
+        has_lost_data: bool = False,
     ) -> None:
         super().__init__(text)
         self.was_removed = was_removed
         self.is_outdated = is_outdated
         self.has_data = has_data
+        self.has_lost_data = has_lost_data

@@ -96,12 +96,20 @@ class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
         is_outdated: whether its data directory is not the latest of its node, so it must never run
             on that directory again.
         has_data: whether the refusing node has an entry or a snapshot.
+        has_lost_data: whether the cluster knows the refused node by another data directory. None
+            from an earlier release, which says so only in `reason`.
     """
 
     reason: str
     was_removed: bool = False
     is_outdated: bool = False
     has_data: bool = False
+    has_lost_data: bool | None = None
+
+
+def reports_lost_data(text: str, node: int) -> bool:
+    """Whether a text has the reason with which all releases refuse a member's new directory."""
+    return f"node {node} has lost its data" in text
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -34,6 +34,7 @@ from quorate.wire.peer_hello import (
     decode_refusal,
     encode_hello,
     encode_refusal,
+    reports_lost_data,
 )
 from quorate.wire.pieces import LARGE_MESSAGE_BYTES, PieceReceiver, PieceSender
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
@@ -117,17 +118,27 @@ class PeerConnection:
         self._large = PieceSender(round_trip_us)
         return self.receive(b"")
 
-    def refuse(self, reason: str, *, was_removed: bool = False, is_outdated: bool = False) -> bytes:
+    def refuse(
+        self,
+        reason: str,
+        *,
+        was_removed: bool = False,
+        is_outdated: bool = False,
+        has_lost_data: bool = False,
+    ) -> bytes:
         """Returns the last bytes to send to a node that is not accepted.
 
         Args:
             reason: the text for the other node's log.
             was_removed: whether the reason is that it was removed from the cluster.
             is_outdated: whether the reason is that a later data directory of its node exists.
+            has_lost_data: whether the reason is that its node had another data directory.
         """
         self._state = _State.CLOSED
         magic = b"" if self._greeted else MAGIC
-        refusal = PeerRefusal(reason, was_removed, is_outdated, self._mine.shows_data)
+        refusal = PeerRefusal(
+            reason, was_removed, is_outdated, self._mine.shows_data, has_lost_data
+        )
         return magic + encode_frame(FrameKind.REFUSAL, encode_refusal(refusal))
 
     def dismiss(self, reason: str) -> bytes:
@@ -314,11 +325,15 @@ class PeerConnection:
             raise FrameError(f"{kind.name} out of turn")
         refusal = decode_refusal(body)
         self._state = _State.CLOSED
+        has_lost_data = refusal.has_lost_data
+        if has_lost_data is None:
+            has_lost_data = reports_lost_data(refusal.reason, self._mine.sender)
         raise PeerRefusedError(
             f"{self._name()} refuses this server: {_printable(refusal.reason)}",
             was_removed=refusal.was_removed,
             is_outdated=refusal.is_outdated,
             has_data=refusal.has_data,
+            has_lost_data=has_lost_data,
         )
 
 

@@ -9,7 +9,7 @@ from quorate.node.findings.catalogue import EMBEDDED_ACTIONS, FINDINGS, findings
 from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.meter import WINDOW_US, DiskMeter
-from quorate.protocol.status import ArchiveStatus, DiskStatus
+from quorate.protocol.status import ArchiveStatus, DiskStatus, LinkFailure
 from quorate.wire.announcement import LEVELS
 
 MIB = 2**20
@@ -134,7 +134,7 @@ def test_a_member_that_keeps_crashing_and_returns_at_once():
     def restart():
         node.overview.link_made(peer)
         for _attempt in range(10):
-            node.overview.link_failed(peer, "Connection refused", is_refused=False)
+            node.overview.link_failed(peer, "Connection refused", LinkFailure.PORT_CLOSED)
         node.overview.link_made(peer)
         cluster.run(SECOND)
         return names(node.status().findings)

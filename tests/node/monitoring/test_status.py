@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from quorate.protocol.status import DiskStatus, LinkStatus
+from quorate.protocol.status import DiskStatus, LinkFailure, LinkStatus
 from quorate.raft.settings import Settings
 from quorate.wire.announcement import LEVELS
 
@@ -127,7 +127,7 @@ def test_the_status_of_each_node(cluster):
             "is_transferring": False,
             "links": [
                 {"to": to, "is_up": False, "is_refused": False, "trouble": "it was not made yet"}
-                | {"losses": 0}
+                | {"losses": 0, "failure": "not-tried"}
                 for to in (1, 2, 3)
                 if to != server.id
             ],
@@ -213,10 +213,14 @@ def test_refused_and_failed_links_differ(cluster):
     def link():
         return next(link for link in node.status().links if link.to == other)
 
-    node.overview.link_failed(other, "no route", is_refused=False)
-    assert link() == LinkStatus(other, is_up=False, is_refused=False, trouble="no route")
-    node.overview.link_failed(other, "a wrong cluster", is_refused=True)
-    assert link() == LinkStatus(other, is_up=False, is_refused=True, trouble="a wrong cluster")
+    node.overview.link_failed(other, "no route", LinkFailure.OTHER)
+    assert link() == LinkStatus(
+        other, is_up=False, is_refused=False, trouble="no route", failure="other"
+    )
+    node.overview.link_failed(other, "a wrong cluster", LinkFailure.REFUSED)
+    assert link() == LinkStatus(
+        other, is_up=False, is_refused=True, trouble="a wrong cluster", failure="refused"
+    )
     node.overview.link_made(other)
     assert link() == LinkStatus(other, is_up=True, is_refused=False, trouble="")
 

@@ -19,6 +19,7 @@ import pytest
 from tests.support.event_loops import stepped
 
 from quorate.codec.peer import encode_message
+from quorate.protocol.status import LinkFailure
 from quorate.raft.configuration import Configuration, Member, Membership, NodeId
 from quorate.raft.messages import Forward, PeerMessage, RequestVote
 from quorate.server.peers import connection as peer_connection
@@ -117,7 +118,8 @@ class Peer:
     def link_made(self, peer):
         self.failures.pop(peer, None)
 
-    def link_failed(self, peer, failure, *, is_refused):
+    def link_failed(self, peer, failure, code):
+        is_refused = code in (LinkFailure.REFUSED, LinkFailure.DATA_LOST)
         self.failures[peer] = failure
         (self.is_refused if is_refused else self.has_failed).set()
 

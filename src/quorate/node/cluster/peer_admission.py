@@ -41,7 +41,13 @@ from quorate.node.cluster.peer_decisions import (
     StartConnecting,
     StopConnecting,
 )
-from quorate.node.cluster.peer_rules import is_outdated, member_since, refuse_reason, was_removed
+from quorate.node.cluster.peer_rules import (
+    LostDataReason,
+    is_outdated,
+    member_since,
+    refuse_reason,
+    was_removed,
+)
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.levels import Since
 from quorate.raft.configuration import Membership, NodeId
@@ -547,12 +553,13 @@ class PeerAdmission(Generic[LinkT]):
         if reason is None:
             return None
         return PeerRefusal(
-            reason,
+            str(reason),
             # `quorate recover` makes a new cluster. It has not removed the old cluster's members.
             was_removed=theirs.cluster_id == self._hello.cluster_id
             and was_removed(theirs, self._membership),
             is_outdated=is_outdated(theirs, previous, acknowledged),
             has_data=mine.shows_data,
+            has_lost_data=isinstance(reason, LostDataReason),
         )
 
     def _remember(self, theirs: Hello) -> None:

@@ -7,6 +7,15 @@ from quorate.wire.announcement import describe_rules
 from quorate.wire.peer_hello import Hello
 
 
+class LostDataReason(str):
+    """The reason for refusing a member that has another data directory than the cluster knows.
+
+    Earlier releases recognise it by its first words, so those stay (`reports_lost_data`).
+    """
+
+    __slots__ = ()
+
+
 def was_removed(theirs: Hello, membership: Membership) -> bool:
     """Whether the removal of the sender's data directory is committed."""
     committed = membership.committed
@@ -37,11 +46,6 @@ def is_outdated(theirs: Hello, previous: Hello | None, acknowledged: Acknowledge
     if acknowledged is None or theirs.first_term is None or theirs.first_index is None:
         return False
     return (theirs.first_term, theirs.first_index) < (acknowledged.term, acknowledged.index)
-
-
-def reports_lost_data(text: str, node: int) -> bool:
-    """Whether a text has the reason with which all releases refuse a member's new directory."""
-    return f"node {node} has lost its data" in text
 
 
 def member_since(data_id: str, node: NodeId, membership: Membership) -> int:
@@ -140,14 +144,14 @@ def refuse_reason(
         )
     member = membership.configuration.member(they)
     if member is not None and not member.data_id and theirs.has_joined:
-        return (
+        return LostDataReason(
             f"node {they} has lost its data: the cluster was started with it, but its data "
             f"directory is a new one. Start it on the old one; if that is lost, "
             f"`quorate member rejoin` it"
         )
     known_data_id = None if member is None else member.data_id or remembered_data_id
     if known_data_id not in (None, theirs.data_id):
-        return (
+        return LostDataReason(
             f"node {they} has lost its data: its data directory is {theirs.data_id!r}, but the "
             f"cluster knows it by {known_data_id!r}. Start it on that directory; if it is lost, "
             f"start it on an empty one {_way_back(mine, 'rejoin')}"

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from quorate.node.findings.definition import Backlog, FindingFamily, Occurrence, format_duration
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.status import (
-    LINK_NOT_MADE,
     FindingStatus,
     LinkStatus,
     MemberStatus,
@@ -38,11 +37,6 @@ def member_of(finding: FindingStatus) -> int | None:
     """Returns the other member that a finding is about, if there is one."""
     found = re.search(r"\bnode (\d+)$", finding.subject)
     return int(found[1]) if found else None
-
-
-def is_connection_refused(trouble: str) -> bool:
-    """Whether a machine has answered that no process listens."""
-    return "Connection refused" in trouble
 
 
 def _name(member: MemberStatus) -> str:
@@ -188,7 +182,7 @@ def _follower_silent(status: NodeStatus) -> Iterator[Occurrence]:
         trouble = "" if link is None else f" ({link.trouble})"
         remedy = (
             "start it, or check the network"
-            if is_connection_refused(trouble)
+            if link is not None and link.is_port_closed
             else "check the network, that its process runs, and that its disk does not hang"
         )
         yield Occurrence(
@@ -225,7 +219,7 @@ def _member_refused(status: NodeStatus) -> Iterator[Occurrence]:
 def _member_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
     if status.role != "leader":
         for link in status.links:
-            if not (link.is_up or link.is_refused or link.trouble == LINK_NOT_MADE):
+            if not (link.is_up or link.is_refused or link.is_untried):
                 yield _describe_link(link)
 
 

@@ -25,6 +25,7 @@ from quorate.protocol.status import (
     LINK_NOT_MADE,
     ArchiveStatus,
     FileProblem,
+    LinkFailure,
     LinkStatus,
     MemberStatus,
     NodeInfo,
@@ -40,6 +41,7 @@ _LARGE_MESSAGE_US = 3_000_000
 LOSS_WINDOW_US = 600_000_000
 """How long the loss of a connection is remembered."""
 MAX_LOSSES = 1000
+_REFUSALS = (LinkFailure.REFUSED, LinkFailure.DATA_LOST)
 
 
 class _Link:
@@ -47,12 +49,13 @@ class _Link:
 
     def __init__(self) -> None:
         self.error = LINK_NOT_MADE  # empty while it is up
-        self.is_refused = False
+        self.failure: str = LinkFailure.NOT_TRIED
         self.lost_at: deque[int] = deque(maxlen=MAX_LOSSES)
 
     def describe(self, peer: int, now: int) -> LinkStatus:
         losses = sum(now < lost_at + LOSS_WINDOW_US for lost_at in self.lost_at)
-        return LinkStatus(peer, not self.error, self.is_refused, self.error, losses)
+        is_refused = self.failure in _REFUSALS
+        return LinkStatus(peer, not self.error, is_refused, self.error, losses, self.failure)
 
 
 class NodeView(msgspec.Struct, frozen=True):
@@ -127,17 +130,17 @@ class Overview:
     def link_made(self, peer: NodeId) -> None:
         """Records that the outgoing link to a peer is up."""
         link = self._links.setdefault(peer, _Link())
-        link.error, link.is_refused = "", False
+        link.error = link.failure = ""
 
-    def link_failed(self, peer: NodeId, error: str, *, is_refused: bool) -> None:
+    def link_failed(self, peer: NodeId, error: str, code: LinkFailure) -> None:
         """Records why the outgoing link to a peer is down."""
         if self._raft.configuration.member(peer) is None:
             self._links.pop(peer, None)  # the number of other nodes has no bound
             return
         link = self._links.setdefault(peer, _Link())
-        if not link.error and not is_refused:
+        if not link.error and code not in _REFUSALS:
             link.lost_at.append(self.info.read_monotonic_us())
-        link.error, link.is_refused = error, is_refused
+        link.error, link.failure = error, code
 
     # ------------------------------------------------------------------ addresses
 

@@ -26,8 +26,7 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import START_ADVICE, check_new_node, rejoin_member
 from quorate.client.connection.access import Access
-from quorate.node.cluster.peer_rules import reports_lost_data
-from quorate.protocol.status import NodeStatus
+from quorate.protocol.status import LinkFailure, NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.server.config import ServerConfig, ServerEnvironment, StartError
 from quorate.server.life.running_node import RunningNode
@@ -36,6 +35,7 @@ from quorate.storage.identity import Identity, has_identity, load_identity, save
 from quorate.storage.recovery import recover_log
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
+from quorate.wire.peer_hello import reports_lost_data
 
 _ATTEMPT_S = 15.0
 """How long one attempt waits for a leader, or for this node to catch up."""
@@ -85,9 +85,7 @@ def check_can_rejoin(running: RunningNode) -> None:
     if not founding.members_with_data:
         return
     refusing = [
-        link.to
-        for link in running.node.status().links
-        if link.is_refused and reports_lost_data(link.trouble, config.node)
+        link.to for link in running.node.status().links if link.failure == LinkFailure.DATA_LOST
     ]
     if refusing and (not config.rejoins or founding.lack_client_address([*map(NodeId, refusing)])):
         raise StartError(

@@ -9,6 +9,7 @@ from typing import Protocol, cast
 
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.monitoring.meter import Traffic
+from quorate.protocol.status import LinkFailure
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.runtime.clock import monotonic_us
@@ -84,8 +85,7 @@ class PeerProtocol(asyncio.Protocol):
         """The other node's certificate, once it is verified."""
         self.failure = ""
         """Why the connection was refused or aborted, if it was."""
-        self.is_refused = False
-        """One side does not accept the other."""
+        self.failure_code = LinkFailure.OTHER
         self.is_carrying = False
         """A large message to the other side is on its way."""
         self.closed = asyncio.Event()
@@ -177,10 +177,9 @@ class PeerProtocol(asyncio.Protocol):
             is_over = tls.shake_hands(data)
         except ssl.SSLError as error:
             self._transport.write(tls.take_output())
-            self.is_refused = self.peer is None
-            self._log(
-                f"{'refused' if self.is_refused else 'broken off'}: {describe_failure(error)}"
-            )
+            is_refused = self.peer is None
+            self.failure_code = LinkFailure.REFUSED if is_refused else LinkFailure.OTHER
+            self._log(f"{'refused' if is_refused else 'broken off'}: {describe_failure(error)}")
             self.close()
             return None
         self._transport.write(tls.take_output())
@@ -218,7 +217,10 @@ class PeerProtocol(asyncio.Protocol):
         self._owner.received(self.peer, messages)
 
     def _fail(self, error: PeerProtocolError) -> None:
-        self.is_refused = isinstance(error, PeerRefusedError)
+        if isinstance(error, PeerRefusedError):
+            self.failure_code = (
+                LinkFailure.DATA_LOST if error.has_lost_data else LinkFailure.REFUSED
+            )
         self.abort(str(error))
         # A refusal can stop this node permanently, so one from an unknown caller is ignored.
         is_known = self.mine.to is not None or self.peer is not None
@@ -245,10 +247,13 @@ class PeerProtocol(asyncio.Protocol):
     def refuse(self, refusal: PeerRefusal) -> None:
         """Sends the other side the reason why it is refused, and closes the connection."""
         assert self._transport is not None
-        self.is_refused = True
+        self.failure_code = LinkFailure.REFUSED
         self._log(f"refused: {refusal.reason}")
         final_bytes = self._connection.refuse(
-            refusal.reason, was_removed=refusal.was_removed, is_outdated=refusal.is_outdated
+            refusal.reason,
+            was_removed=refusal.was_removed,
+            is_outdated=refusal.is_outdated,
+            has_lost_data=bool(refusal.has_lost_data),
         )
         self._write(final_bytes)
         self._transport.close()

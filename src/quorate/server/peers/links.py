@@ -31,12 +31,13 @@ from quorate.node.cluster.peer_decisions import (
 )
 from quorate.node.monitoring.meter import Traffic
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.status import LinkFailure
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.ready import Acknowledged
 from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us, wall_clock_ms
-from quorate.runtime.net.connecting import connect_to
+from quorate.runtime.net.connecting import connect_to, is_port_closed
 from quorate.runtime.net.resolver import find
 from quorate.runtime.tls.session import TlsSession
 from quorate.server.peers.connection import HANDSHAKE_TIMEOUT_S, PeerProtocol
@@ -79,7 +80,7 @@ class LinkListener(Protocol):
     def link_made(self, peer: NodeId) -> None:
         """Handles a new link to another node."""
 
-    def link_failed(self, peer: NodeId, failure: str, *, is_refused: bool) -> None:
+    def link_failed(self, peer: NodeId, failure: str, code: LinkFailure) -> None:
         """Handles the loss of the link to another node, or a failed attempt to open one."""
 
     def peer_announced(self, hello: Hello) -> None:
@@ -327,7 +328,7 @@ class PeerLinks:
             case StopConnecting():
                 self._connecting.pop(peer).cancel()
                 del self._retry_now[peer]
-                self._listener.link_failed(peer, "it is no member", is_refused=False)
+                self._listener.link_failed(peer, "it is no member", LinkFailure.OTHER)
 
     def _end_dismissal(self, protocol: PeerProtocol) -> None:
         assert protocol.peer is not None
@@ -370,6 +371,7 @@ class PeerLinks:
         try:
             await self._open_connection(protocol, peer, address)
         except OSError as error:
+            code = LinkFailure.PORT_CLOSED if is_port_closed(error) else LinkFailure.OTHER
             failure = error.strerror or str(error)
             if self._admission.incoming(peer) is not None:
                 # For example, Debian's /etc/hosts resolves the machine's own name to 127.0.1.1.
@@ -382,11 +384,12 @@ class PeerLinks:
                 await protocol.closed.wait()
             finally:
                 protocol.close()
+            code = protocol.failure_code
             failure = protocol.failure or "the connection was lost"
         was_accepted = protocol.peer is not None
         if was_accepted or self._admission.attempt_failed(peer):
             failure = f"{address}: {failure}"
-            self._listener.link_failed(peer, failure, is_refused=protocol.is_refused)
+            self._listener.link_failed(peer, failure, code)
         return was_accepted
 
     async def _open_connection(self, protocol: PeerProtocol, peer: NodeId, address: str) -> None:
