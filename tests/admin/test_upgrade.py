@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 from tests.cli import fake_servers
-from tests.node.cluster import SECOND
-from tests.node.cluster import Cluster as Nodes
+from tests.node.memory_cluster import SECOND
+from tests.node.memory_cluster import Cluster as Nodes
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import NoStatus, Survey

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.classes.versions.nodes import ClassCluster
 from tests.classes.versions.releases import host_of
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 from quorate import Replicated, command, query
 from quorate.classes.machine import ClassMachine

@@ -4,7 +4,7 @@ import asyncio
 import logging
 
 import pytest
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.node.test_local_calls import result, started
 
 from quorate import OutcomeUnknownError

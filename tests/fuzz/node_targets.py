@@ -12,7 +12,7 @@ from __future__ import annotations
 import msgspec
 from tests.fuzz.choices import Choices
 from tests.fuzz.wire_targets import pieces_of
-from tests.node.cluster import SECOND, Client, Cluster, Packet
+from tests.node.memory_cluster import SECOND, Client, Cluster, Packet
 from tests.support.configurations import configuration_of
 
 from quorate.codec.batch import BatchOperation, OpenSession, Submission, encode_batch

@@ -20,7 +20,7 @@ from tests.fuzz import (
     wire_targets,
 )
 from tests.fuzz.wire_targets import MINE, THEIRS
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 from tests.support.configurations import configuration_of
 
 from quorate.codec.peer import encode_message

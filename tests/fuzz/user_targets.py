@@ -10,7 +10,7 @@ from tests.fuzz.drawn_calls import draw_call, first_calls
 from tests.fuzz.node_targets import check_is_served
 from tests.fuzz.wire_targets import pieces_of
 from tests.kv.server import Server
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.codec import crc32c
 from quorate.codec.errors import DecodeError

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import hiredis
 import pytest
-from tests.node.cluster import encode
+from tests.node.memory_cluster import encode
 from tests.support.eventually import eventually
 
 PROGRAM = (

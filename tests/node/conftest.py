@@ -1,5 +1,5 @@
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.wire.announcement import LEVELS
 

@@ -1,6 +1,6 @@
 """A cluster in which an entry takes as much virtual time on each node as a test says."""
 
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.slices import end_slice
 

@@ -4,7 +4,7 @@ import math
 import random
 
 import pytest
-from tests.node.cluster import LEVEL_1, SECOND, Cluster
+from tests.node.memory_cluster import LEVEL_1, SECOND, Cluster
 from tests.storage.backups import state_in, values_in
 
 from quorate.node.backups import IDLE_US, PIECE_BYTES, PIECES_AT_A_TIME

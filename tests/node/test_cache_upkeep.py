@@ -1,8 +1,8 @@
 """What nodes write by themselves under a policy that evicts."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
 from tests.node.logins.test_users import Talk
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.findings.limits import LIMITS
 from quorate.wire.announcement import Levels

@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.memory_plan import MemoryPlan
 from quorate.raft.configuration import Member, NodeId

@@ -7,7 +7,7 @@ from collections import deque
 
 import pytest
 from msgspec.structs import replace
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.node.slow_entries import SlowCluster, outcomes
 
 from quorate.admin.explanation import explanation

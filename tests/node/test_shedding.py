@@ -7,8 +7,8 @@ that served.
 from collections import deque
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
-from tests.node.members.test_quarantine import ask, codes, quarantine
+from tests.node.cluster.test_quarantine import ask, codes, quarantine
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import InstallSnapshot, ReadIndex

@@ -6,7 +6,7 @@ Here a test decides for how long each pause point ends a slice, and how much tim
 import math
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.kv.data.events.stream import RELEASED_AT_ONCE
 from quorate.node.limits import NodeLimits

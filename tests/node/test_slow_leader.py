@@ -1,7 +1,7 @@
 """Keys expire in time although the leader has not come to their writes, as its followers have."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 from tests.node.test_slices import LONG_WRITE, Timer, await_replies, sending, step_until
 
 SET = encode("SET", "k", "v", "PX", 1_000)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.node.cluster import LEVEL_1, SECOND
+from tests.node.memory_cluster import LEVEL_1, SECOND
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import Forward

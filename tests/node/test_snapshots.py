@@ -8,7 +8,7 @@ import json
 import hiredis
 import msgspec
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.raft.messages import PreVote, RequestVote
 from quorate.raft.settings import Settings

@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.node.cluster import SECOND, START_MS, Cluster
+from tests.node.memory_cluster import SECOND, START_MS, Cluster
 
 from quorate.raft.entry import EntryKind
 from quorate.raft.messages import AppendEntries

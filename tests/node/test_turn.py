@@ -1,7 +1,7 @@
 """A feature is a part with one line in the list: its steps, its timer and its tickets."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.parts import PARTS
 from quorate.node.requests.pending import PendingRequests

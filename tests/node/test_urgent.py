@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.raft.messages import AppendEntriesAnswer
 

@@ -7,7 +7,7 @@ Heartbeats waited behind a value, followers stood for election, and each new lea
 import itertools
 
 import pytest
-from tests.node.cluster import encode
+from tests.node.memory_cluster import encode
 from tests.simulation.cluster import SECOND, settings, started
 
 from quorate.raft.core import Raft

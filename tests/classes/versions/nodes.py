@@ -2,7 +2,7 @@
 
 import msgspec
 from tests.classes.versions.releases import host_of
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.embedded.services import class_service
 from quorate.node.local_calls import CallEnding, LocalCall

@@ -3,7 +3,7 @@
 import pytest
 from tests.classes.versions.nodes import ClassCluster
 from tests.classes.versions.releases import first_release, host_of, second_release, third_release
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.test_local_calls import Letters, result
 
 from quorate import command

@@ -4,7 +4,7 @@ import random
 
 import pytest
 import redis
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
 from quorate.client.core.errors import is_busy

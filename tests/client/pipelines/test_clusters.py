@@ -4,7 +4,7 @@ import random
 
 import pytest
 from tests.client.pipelines.test_client_state import Driver, crash_all, repair, started
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 from quorate import OutcomeUnknownError, WrongClusterError
 from quorate.client.core.cluster_pin import ClusterPin

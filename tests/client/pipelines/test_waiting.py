@@ -2,7 +2,7 @@
 
 import pytest
 from tests.client.pipelines.test_client_state import Driver, crash_all, started
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 from quorate import MessageGap, NotExecutedError, OutcomeUnknownError
 from quorate.client.core.pipelines.steps import Listen, StepResult

@@ -1,6 +1,6 @@
 """A cluster in memory with the steps that tests of blocking commands share."""
 
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.raft.messages import ForwardAnswer
 

@@ -2,7 +2,7 @@
 
 import pytest
 from tests.node.blocking.queue_cluster import MS
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 from quorate.kv.formats.entries import MAX_PUT_BACK_ELEMENTS, PutBack, encode_request
 from quorate.kv.table.demand import Side

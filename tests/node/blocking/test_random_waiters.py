@@ -4,7 +4,7 @@ import random
 
 import pytest
 from tests.node.blocking.queue_cluster import MS, QueueCluster
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.support.slice_timers import EveryPausePoint
 
 from quorate.replica.settings import SnapshotSettings

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 from tests.node.blocking.queue_cluster import MS, QueueCluster
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.support.slice_timers import EveryPausePoint
 
 from quorate.node.blocking.claims import HOLD_US

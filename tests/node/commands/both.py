@@ -1,7 +1,7 @@
 """Sends the same commands to a node and to a real Redis, and makes calls from Redis's docs."""
 
 import hiredis
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 
 def plain(reply):

@@ -1,7 +1,7 @@
 """`QUORATE.BATCH` and the commands around it."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.client.core.pipelines.runs import MAX_BATCH_SCRIPTS
 from quorate.replica import sessions

@@ -1,8 +1,8 @@
 """How a node limits the memory of collections and of their replies."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.logins.test_users import Talk, hold_back, restart
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 

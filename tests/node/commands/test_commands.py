@@ -6,7 +6,7 @@ from pathlib import Path
 
 import hiredis
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.kv.table.definition import Command
 from quorate.node.limits import NodeLimits

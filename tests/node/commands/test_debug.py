@@ -1,7 +1,7 @@
 """`DEBUG`: blocking a node for a while, and the digest of its data."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 

@@ -1,7 +1,7 @@
 """Fields of hashes expire on all nodes, without other writes."""
 
 import pytest
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.node.test_time import ask, fail_over, power_failure
 
 from quorate.kv.data.keyspace import MAX_FREED

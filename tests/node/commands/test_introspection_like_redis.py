@@ -5,8 +5,8 @@ from contextlib import closing
 
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import Cluster
 from tests.node.commands.both import Both, as_dict, calls_of
+from tests.node.memory_cluster import Cluster
 
 from quorate.node.parts import COMMANDS
 

@@ -1,6 +1,6 @@
 """`notify-keyspace-events` is set through one node, and holds for the subscribers of all."""
 
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 from tests.node.tracking.caller import Caller
 
 

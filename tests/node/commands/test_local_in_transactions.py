@@ -1,8 +1,8 @@
 """`SELECT`, and commands about the connection or the node, between `MULTI` and `EXEC`."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
 from tests.node.commands.test_transactions import ask
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import LEVELS

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import SECOND, START_MS, Cluster, encode
+from tests.node.memory_cluster import SECOND, START_MS, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.monitors import MAX_MONITORS

@@ -1,7 +1,7 @@
 """Commands about a node and its clients: `CLIENT`, `CONFIG`, `SENTINEL` and others."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.replica.settings import SnapshotSettings
 

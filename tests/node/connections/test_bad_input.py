@@ -8,7 +8,7 @@ import hiredis
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.node.parts import COMMANDS
 

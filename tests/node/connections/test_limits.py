@@ -10,7 +10,7 @@ import random
 import tracemalloc
 
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.limits import NodeLimits

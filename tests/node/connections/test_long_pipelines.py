@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.limits import NodeLimits
 from quorate.wire.announcement import Levels

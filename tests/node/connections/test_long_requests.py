@@ -3,8 +3,8 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.node.cluster import Cluster, encode
-from tests.node.members.test_levels import ask
+from tests.node.cluster.test_levels import ask
+from tests.node.memory_cluster import Cluster, encode
 from tests.support.slice_timers import EveryPausePoint
 
 from quorate.kv.commands.keys import INTERNAL

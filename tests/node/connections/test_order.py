@@ -7,7 +7,7 @@ import random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.raft.messages import AppendEntries, Forward, ForwardAnswer, ReadIndexAnswer
 

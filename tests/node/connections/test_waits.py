@@ -1,7 +1,7 @@
 """A connection waits in one way: how a wait ends, and what the connection does then."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Answers, Connection

@@ -2,8 +2,8 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.node.cluster import SECOND, Cluster
 from tests.node.findings.test_tracker import leader_status, names
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.findings.catalogue import EMBEDDED_ACTIONS, FINDINGS, findings_of
 from quorate.node.findings.cluster import CATCH_UP_S

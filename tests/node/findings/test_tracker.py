@@ -1,7 +1,7 @@
 """When findings begin and end."""
 
 from msgspec.structs import replace
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.findings.catalogue import findings_of
 from quorate.node.findings.cluster import RESTART_S

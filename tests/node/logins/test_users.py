@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import hiredis
 import msgspec
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.kv.acl.users import hash_password
 from quorate.node.limits import NodeLimits

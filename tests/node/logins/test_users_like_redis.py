@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from tests.kv.examples import few_examples
 from tests.kv.lua.script_calls import LIBRARY, PCALL
 from tests.kv.redis_server import VERSION, needs_redis, running_redis
-from tests.node.cluster import Cluster
 from tests.node.commands.both import Both, calls_of
+from tests.node.memory_cluster import Cluster
 
 from quorate.kv.acl.users import hash_password
 from quorate.kv.table.access import CATEGORIES

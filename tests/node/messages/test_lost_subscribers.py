@@ -1,6 +1,6 @@
 """When nodes fail, the counts follow, and no open connection has a gap."""
 
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings

@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import Cluster, encode
+from tests.node.memory_cluster import Cluster, encode
 
 pytestmark = needs_redis(7, 2)
 

@@ -1,7 +1,7 @@
 """Subscribers in a healthy cluster: what they get, in which order, and what they may do."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.node.responder import PUSHED_CONNECTIONS

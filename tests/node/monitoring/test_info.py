@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.node.cluster import SECOND, START_MS, Cluster, encode
+from tests.node.memory_cluster import SECOND, START_MS, Cluster, encode
 
 from quorate.node.calls.error_counts import MAX_CODES
 from quorate.node.monitoring.histogram import LONGEST_US, Histogram

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.monitoring.promtool import needs_promtool, promtool, samples
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.histogram import BOUNDS_US, Histogram

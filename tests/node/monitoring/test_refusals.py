@@ -4,7 +4,7 @@ import json
 
 import pytest
 from tests.kv.limits.test_ceiling import SCRIPT
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 from tests.node.monitoring.test_metrics import by_label, call, metrics_of
 
 from quorate.admin.explanation import explanation

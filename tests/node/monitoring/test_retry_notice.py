@@ -1,6 +1,6 @@
 """What a node says about plain clients that may send a write again."""
 
-from tests.node.cluster import SECOND
+from tests.node.memory_cluster import SECOND
 
 
 def send(cluster, server, *words):

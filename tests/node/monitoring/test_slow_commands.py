@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import SECOND, START_MS, encode
+from tests.node.memory_cluster import SECOND, START_MS, encode
 
 from quorate.node.monitoring.slow_log import MAX_LATENCY_SAMPLES, LatencyEvents
 

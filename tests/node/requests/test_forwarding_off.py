@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 from tests.node.promises import Sent, check_promises
 
 from quorate.node.limits import NodeLimits

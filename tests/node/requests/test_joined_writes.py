@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hiredis
 import pytest
-from tests.node.cluster import Cluster, encode
+from tests.node.memory_cluster import Cluster, encode
 
 from quorate.codec.batch import Submission, decode_batch
 from quorate.node.calls.sizes import REQUEST_BYTES

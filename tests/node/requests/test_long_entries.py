@@ -1,7 +1,7 @@
 """During a long entry, the other clients wait or are told the truth."""
 
 import pytest
-from tests.node.cluster import encode
+from tests.node.memory_cluster import encode
 from tests.node.slow_entries import LONG, SCRIPT, SlowCluster, outcomes
 
 from quorate.kv.data.script_store import sha_of

@@ -1,7 +1,7 @@
 """The node's second session: its writes take effect once, in order, and are never abandoned."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.node.limits import NodeLimits

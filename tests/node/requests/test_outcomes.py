@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.node.cluster import LEVEL_1, Cluster
+from tests.node.memory_cluster import LEVEL_1, Cluster
 
 from quorate.codec.batch import OpenedSession, SubmissionOutcomes, encode_results
 from quorate.node.limits import NodeLimits

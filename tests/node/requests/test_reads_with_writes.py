@@ -4,7 +4,7 @@ The reply to the write waits for that to the read, and redis-py sends both again
 """
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 from tests.node.test_slices import await_replies, is_busy, sending, started, step_until, write_for
 
 from quorate.raft.messages import AppendEntries, Forward, InstallSnapshot

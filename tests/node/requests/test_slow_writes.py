@@ -1,7 +1,7 @@
 """Other clients go on between slow writes, and writes that wait keep their order."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, encode
+from tests.node.memory_cluster import SECOND, Cluster, encode
 
 SLOW = ("EVAL", "for i = 1, 2500 do redis.call('ZCARD', 'z') end return redis.call('INCR', 'n')", 0)
 QUICK = ("EVAL", "return redis.call('GET', 'n')", 0)

@@ -1,7 +1,7 @@
 """A connection that sends pipelines and returns replies and pushes in their order."""
 
 import hiredis
-from tests.node.cluster import SECOND, encode
+from tests.node.memory_cluster import SECOND, encode
 
 
 def words_of(request):

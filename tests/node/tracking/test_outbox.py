@@ -1,7 +1,7 @@
 """Many invalidations leave over several turns, and too many become one for all keys."""
 
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.kv.data.events.records import AllKeysChanged, KeyChanged, KeysTracked
 from quorate.node.connection_table import ConnectionTable

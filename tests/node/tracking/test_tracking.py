@@ -1,7 +1,7 @@
 """`CLIENT TRACKING`: which changes a client is told of, and when its connection ends instead."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.tracking.caller import Caller, invalidations
 
 from quorate.node.limits import NodeLimits

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from tests.kv.comparison import call, flat, keys
 from tests.kv.examples import few_examples
 from tests.kv.redis_server import needs_redis, running_redis
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 from tests.node.tracking.caller import Caller, plain
 
 options = st.lists(

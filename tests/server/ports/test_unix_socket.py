@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import redis
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 from tests.support.cluster import QUICK_ELECTION
 
 from quorate.node.logins.failures import FREE_FAILURES, FailedLogins

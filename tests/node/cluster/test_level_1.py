@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from tests.node.cluster import LEVEL_1, SECOND, Cluster
-from tests.node.members.test_levels import ask, restart, use_levels
+from tests.node.cluster.test_levels import ask, restart, use_levels
+from tests.node.memory_cluster import LEVEL_1, SECOND, Cluster
 
 from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS

@@ -2,7 +2,7 @@
 
 import msgspec
 import pytest
-from tests.node.cluster import LEVEL_1, SECOND, Cluster
+from tests.node.memory_cluster import LEVEL_1, SECOND, Cluster
 
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
 from quorate.replica.replicated_state import UnknownLevelError

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.node.cluster import Cluster
+from tests.node.memory_cluster import Cluster
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import ForwardAnswer, InstallSnapshot

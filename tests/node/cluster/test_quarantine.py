@@ -1,7 +1,7 @@
 """A node that differs from the others votes and stores, and keeps its state to itself."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.raft.messages import AppendEntriesAnswer, ForwardAnswer, InstallSnapshot
 from quorate.replica.settings import SnapshotSettings

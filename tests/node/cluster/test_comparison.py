@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from tests.node.cluster import SECOND, Cluster, Packet
+from tests.node.memory_cluster import SECOND, Cluster, Packet
 
 from quorate.admin.compare_result import RoundResult
 from quorate.admin.errors import CommandFailure

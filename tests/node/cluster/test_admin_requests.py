@@ -5,7 +5,7 @@ member it replaced. That removed the new member.
 """
 
 import pytest
-from tests.node.members.test_members import ADD_FOUR, SECOND, ask, members
+from tests.node.cluster.test_members import ADD_FOUR, SECOND, ask, members
 
 from quorate.node.cluster.admin_requests import STAMP_TTL_US, request_conditions
 

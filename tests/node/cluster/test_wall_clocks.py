@@ -1,7 +1,7 @@
 """A date or a clock that differs is a finding, and an operator corrects the date."""
 
 import pytest
-from tests.node.cluster import SECOND, Cluster
+from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.test_time import HOUR, ask, fail_over, power_failure
 
 from quorate.node.findings.date import DATE
