@@ -8,7 +8,7 @@ afterwards, and puts its reply in place of the `PONG`.
 
 from typing import cast
 
-from quorate.kv.errors import RefusedError
+from quorate.kv.errors import RefusedError, reply_too_long
 from quorate.node.calls.replies import UNKNOWN, end_of_replies
 from quorate.node.calls.sizes import estimated_bytes
 from quorate.node.connections.connection import ReplySlot
@@ -161,7 +161,7 @@ class _LocalPart:
         context.is_queued = True
         limit = context.node.limits.connection_output_bytes
         if earlier_reply_bytes >= limit:
-            return encode_error("ERR", f"reply exceeds maximum allowed size ({limit} bytes)")
+            return encode_error("ERR", reply_too_long(limit).text)
         try:
             command = context.parser.find(arguments)
             assert isinstance(command, NodeCommand)
