@@ -6,6 +6,7 @@ from tests.node.memory_cluster import SECOND, Cluster
 from quorate.node.parts import PARTS
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import SPARE_TIMERS, NodePart
+from quorate.replica.outcomes import ReadReady
 
 
 class Recorder(NodePart):
@@ -13,12 +14,19 @@ class Recorder(NodePart):
         super().__init__(parts)
         self.turns = 0
         self.timers = []
+        self.next_times = []
+        self.reports = []
 
     def end_turn(self, _turn):
         self.turns += 1
 
     def on_timer(self, number, now):
         self.timers.append((number, now))
+        if self.next_times:
+            self.set_timer(self.next_times.pop())
+
+    def take_report(self, report, _now):
+        self.reports.append(report.ticket)
 
 
 @pytest.fixture
@@ -52,6 +60,13 @@ def test_only_the_last_time_of_a_timer_counts(cluster, part, delays):
     assert part.timers == [(0, began + delays[-1])]
 
 
+def test_a_timer_set_in_the_past_by_a_timer_runs_in_the_same_turn(cluster, part):
+    part.next_times = [cluster.now + 1, 0, cluster.now]
+    part.set_timer(cluster.now)
+    part.parts.run_turn(cluster.now, ends_batch=True)
+    assert (part.timers, part.timer_at) == ([(0, cluster.now)] * 3, cluster.now + 1)
+
+
 def test_a_cancelled_timer_causes_no_turn(cluster, part):
     before = part.parts.deadline(cluster.now)
     part.set_timer(cluster.now + 1)
@@ -76,6 +91,18 @@ def test_a_read_index_is_reported_once_unless_it_is_cancelled(cluster, part):
     part.set_timer(cluster.now + 1)  # causes a turn
     cluster.run(SECOND)
     assert reported == [kept]
+
+
+def test_a_ticket_ends_with_its_report_unless_it_is_renewed(cluster, part):
+    part.sleep()
+    tickets = part.parts.tickets
+    first, second = tickets.issue(part), tickets.issue(part)
+    reports = [ReadReady(second, None), ReadReady(first, None)]
+    tickets.deliver_all(reports, cluster.now)
+    tickets.renew(first, part)
+    tickets.deliver_all(reports, cluster.now)
+    assert part.reports == [second, first, first]
+    assert not tickets.cancel(first)
 
 
 def test_a_part_without_a_line_is_named():

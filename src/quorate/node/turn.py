@@ -162,7 +162,11 @@ class NodePart(TicketHolder):
     # ------------------------------------------------------------------ also while it sleeps
 
     def on_timer(self, number: int, now: int, /) -> None:
-        """Handles a timer that is due. That of `set_timer` has the number 0."""
+        """Handles a timer that is due. That of `set_timer` has the number 0.
+
+        A timer that it sets for `now` or earlier runs in the same pass. So work that has to
+        continue in the next turn uses `deadline`.
+        """
 
     def take_event(self, event: Event, now: int, /) -> None:
         """Handles an event of the state machine; see `NodeParts.listen`."""

@@ -87,6 +87,15 @@ def test_element_that_cannot_return_is_reported(cluster):
     assert "what BLPOP took from 'k'" in cluster.follower.audit[-1]
 
 
+def test_loss_is_reported_long_after_the_last_waiter_has_gone(cluster):
+    (waiter,) = cluster.with_attempts_in_flight(["BLPOP k 0"], "RPUSH k a")
+    waiter.close()
+    cluster.call("SET k string")
+    cluster.run(1500 * MS)  # without the attempt, `BlockedClients` would sleep by now
+    cluster.release()
+    assert "what BLPOP took from 'k'" in cluster.follower.audit[-1]
+
+
 def test_move_in_flight_is_answered_after_the_end_of_the_input(cluster):
     (waiter,) = cluster.with_attempts_in_flight(["BRPOPLPUSH k to 0"], "RPUSH k a")
     waiter.finish()

@@ -61,6 +61,7 @@ MAX_SERVED: Final = 250
 READERS_PER_SERVED: Final = 4
 """This many readers count as one. They share a reply, or their reads run in slices."""
 _SLEEP_AFTER_US: Final = 1_000_000
+"""Sleeping and waking are too slow to be done for each waiter or push."""
 
 _UNBLOCKED: Final = ErrorReply("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
 
