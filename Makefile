@@ -117,7 +117,7 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Celery, RQ and BullMQ, al
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
 
-reference: $(INSTALLED)  ## generate the reference pages and the alert rules from the definitions
+reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
 	$(RUN) scripts.reference
 
 docs: $(DOCS_INSTALLED)  ## the documentation as a web site, in site/

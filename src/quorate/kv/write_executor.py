@@ -1,7 +1,8 @@
 """Executes the writes of the log: commands, transactions, and changes of the cluster.
 
 Each write is executed by the rules of the level in force at its entry, so that old entries keep
-their meaning. The rules that only old levels have are in `old_levels`.
+their meaning. Old levels' prices and caps are in `old_levels`. Before level 8, a full cluster
+refuses here every command that may add data; since then, `table.full_cluster` decides.
 """
 
 import math
@@ -52,9 +53,9 @@ from quorate.kv.formats.subscriptions import (
 from quorate.kv.old_levels import caps
 from quorate.kv.old_levels.transactions import TransactionBudget
 from quorate.kv.table.access import categories_of
-from quorate.kv.table.admission import FROM_LISTS, POPS, REMOVALS_BY_VALUE, Admission, has_found
 from quorate.kv.table.context import Context
 from quorate.kv.table.demand import Side
+from quorate.kv.table.full_cluster import FROM_LISTS, POPS, REMOVALS_BY_VALUE, Admission, has_found
 from quorate.kv.table.settings import with_changes, with_chosen_limit, with_default_limit
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP, ENTRY_STEPS
 from quorate.kv.writes import TOO_LATE, WITHOUT_DATA, AnyWrite, as_request

@@ -40,7 +40,7 @@ from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.requests.node_command import (
-    Admission,
+    AccessRule,
     Barrier,
     CommandResult,
     NodeContext,
@@ -264,7 +264,7 @@ def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
     Trait.ON_DATA,
     Trait.NO_RULE,
     subcommands=_BACKUP,
-    admission=Admission(
+    access_rule=AccessRule(
         check=_check_backup,
         rule_error="A backup has no rule of its own: it needs +quorate.snapshot +acl|setuser",
     ),

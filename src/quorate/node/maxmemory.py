@@ -1,6 +1,6 @@
 """The writes that a node makes for `maxmemory`: a default limit, and the upkeep of a cache.
 
-The state machine itself refuses a write with `OOM` (`kv.write_executor`), or evicts keys
+The state machine itself refuses a write with `OOM` (`kv.table.full_cluster`), or evicts keys
 (`kv.eviction`). The memory of requests and replies is limited in `connections.memory`.
 
 Unless `CONFIG SET` has chosen a limit, the leader of a new cluster proposes the largest one that is

@@ -14,7 +14,7 @@ is called only for those. The node does each step of a turn for all parts, in th
 A part that sleeps is left out of these steps and of `deadline`, and so costs a turn nothing. It
 still gets its timer, events and reports, and the calls about the node's life.
 
-This module knows no feature.
+Times are microseconds of the node's monotonic clock. This module knows no feature.
 """
 
 import heapq

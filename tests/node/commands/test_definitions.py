@@ -6,12 +6,12 @@ from quorate.kv.table.definition import Family, Returns
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.calls.sizes import answered_keys
 from quorate.node.parts import COMMANDS
-from quorate.node.requests.node_command import admission_of
+from quorate.node.requests.node_command import access_rule_of
 
 WITH_PASSWORD = [
     name
     for name, command in COMMANDS.items()
-    if admission_of(command).credentials or "password" in command.syntax.text
+    if access_rule_of(command).credentials or "password" in command.syntax.text
 ]
 
 

@@ -2,7 +2,7 @@
 
 A worker adds data before it frees any: it registers, takes a lock, and records its job. A node
 cannot tell every such write from a producer's. So the reserve keeps an account for each *kind* of
-write (`table.admission`), and no kind gets more than it leaves to the others. A producer that
+write (`table.full_cluster`), and no kind gets more than it leaves to the others. A producer that
 passes for a worker then stops only itself.
 
 All growth of a full cluster is some kind's debt, and each freed byte repays one. So the data never

@@ -14,7 +14,7 @@ from quorate.kv.table.definition import Command
 from quorate.node.blocking.clients import BlockedClients
 from quorate.node.calls.requests import Write
 from quorate.node.connections.waiter import Waiter, deadline_after
-from quorate.node.requests.node_command import Admission, NodeContext, NodeFamily
+from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
 from quorate.protocol.levels import Since
@@ -32,12 +32,12 @@ _ATTEMPTED_CALL: Final = 2
 """Both are the position of the call inside the command."""
 
 
-def _admission(position: int) -> Admission:
+def _access_rule(position: int) -> AccessRule:
     def check(user: User, arguments: Arguments, parser: Parser) -> None:
         call = arguments[position:]
         user.check(_find_blocking(call, parser), call)
 
-    return Admission(check=check)
+    return AccessRule(check=check)
 
 
 def _find_blocking(call: Arguments, parser: Parser) -> Command:
@@ -53,7 +53,7 @@ def _find_blocking(call: Arguments, parser: Parser) -> Command:
     "Waits until a blocking command can be attempted. Answers a turn, or nil.",
     level=Since.BLOCKING,
     is_raw=True,
-    admission=_admission(_AWAITED_CALL),
+    access_rule=_access_rule(_AWAITED_CALL),
 )
 def await_ticket(context: NodeContext) -> Waiter | int:
     arguments, now = context.arguments, context.now
@@ -84,7 +84,7 @@ def await_ticket(context: NodeContext) -> Waiter | int:
     Trait.WRITE,
     level=Since.BLOCKING,
     is_raw=True,
-    admission=_admission(_ATTEMPTED_CALL),
+    access_rule=_access_rule(_ATTEMPTED_CALL),
 )
 def attempt(context: NodeContext) -> Write:
     ticket = parse_number(context.arguments[1], "turn", least=1)

@@ -19,7 +19,7 @@ from quorate.node.commands.info import NodeDescription
 from quorate.node.commands.server import request_snapshot
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.monitoring.overview import Overview
-from quorate.node.requests.node_command import Admission, NodeContext, NodeFamily
+from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import Arguments, Parser, parse_number
 from quorate.node.traits import Trait
 from quorate.protocol.addresses import check_advertised_address
@@ -175,7 +175,7 @@ def _check_ask(user: User, arguments: Arguments, parser: Parser) -> None:
     "Asks another member a command.",
     Trait.POLLED,
     Trait.OBSERVES_NODE,
-    admission=Admission(check=_check_ask),
+    access_rule=AccessRule(check=_check_ask),
 )
 def ask(context: NodeContext, member: bytes, *call: bytes) -> RelayedCommand:
     number = parse_number(member, "member", least=1)

@@ -17,7 +17,7 @@ from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.node.requests.node_command import (
-    Admission,
+    AccessRule,
     Barrier,
     CommandResult,
     NodeContext,
@@ -74,7 +74,7 @@ def _sets_cluster_setting(arguments: list[bytes], level: int) -> bool:
     "Settings that clients ask for.",
     Trait.READS_SETTINGS,
     subcommands=_CONFIG,
-    admission=Admission(is_write=_sets_cluster_setting),
+    access_rule=AccessRule(is_write=_sets_cluster_setting),
 )
 def config(context: NodeContext, *arguments: bytes) -> CommandResult:
     return _CONFIG.execute(context, arguments)

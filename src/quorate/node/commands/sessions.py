@@ -42,7 +42,7 @@ from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.permissions import check_permission
-from quorate.node.requests.node_command import Admission, NodeContext, NodeFamily
+from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import (
     Arguments,
     Parser,
@@ -117,7 +117,7 @@ def _check_once(user: User, arguments: Arguments, parser: Parser) -> None:
     Trait.ON_DATA,
     Trait.SHOWN_IF_VALID,
     is_raw=True,
-    admission=Admission(check=_check_once),
+    access_rule=AccessRule(check=_check_once),
 )
 def once(context: NodeContext) -> SessionOperation:
     parser, state, arguments = context.parser, context.state, context.arguments
@@ -168,7 +168,7 @@ def _parts(arguments: Arguments, parser: Parser) -> list[tuple[Definition, Argum
     Trait.SHOWN_IF_VALID,
     level=6,
     is_raw=True,
-    admission=Admission(parts=_parts),
+    access_rule=AccessRule(parts=_parts),
 )
 def batch(context: NodeContext) -> SessionOperation:
     """The batch ends before a slow write that should not share its entry."""
@@ -271,7 +271,7 @@ def _read_as(name: bytes, context: NodeContext) -> Read:
     "The values of keys, and an index for QUORATE.EXEC.",
     level=2,
     is_raw=True,
-    admission=Admission(check=partial(_check_as, b"GET")),
+    access_rule=AccessRule(check=partial(_check_as, b"GET")),
 )
 def read(context: NodeContext) -> Read:
     return _read_as(b"GET", context)
@@ -284,7 +284,7 @@ def read(context: NodeContext) -> Read:
     level=5,
     keys="-",
     is_raw=True,
-    admission=Admission(check=partial(_check_as, b"TYPE")),
+    access_rule=AccessRule(check=partial(_check_as, b"TYPE")),
 )
 def type_(context: NodeContext) -> Read:
     return _read_as(b"TYPE", context)
@@ -296,7 +296,7 @@ def type_(context: NodeContext) -> Read:
     "What QUORATE.EXEC needs to watch keys of any type.",
     level=6,
     is_raw=True,
-    admission=Admission(check=partial(_check_as, b"WATCH")),
+    access_rule=AccessRule(check=partial(_check_as, b"WATCH")),
 )
 def watch(context: NodeContext) -> Read:
     return _read_as(b"WATCH", context)
@@ -315,7 +315,7 @@ def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     Trait.WRITE,
     level=2,
     is_raw=True,
-    admission=Admission(check=_check_exec),
+    access_rule=AccessRule(check=_check_exec),
 )
 def exec_(context: NodeContext) -> Write:
     database = context.parser.database(context.state)

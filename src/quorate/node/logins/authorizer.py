@@ -21,7 +21,7 @@ from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.logins import Logins
 from quorate.node.logins.permissions import check_call
-from quorate.node.requests.node_command import Credentials, admission_of, needs_cluster
+from quorate.node.requests.node_command import Credentials, access_rule_of, needs_cluster
 from quorate.node.requests.parser import Arguments, Parser
 from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
@@ -78,7 +78,7 @@ class Authorizer(NodePart):
             return True
         command.syntax.check_length(arguments)
         if "no_auth" in command.flags:
-            credentials = admission_of(command).credentials
+            credentials = access_rule_of(command).credentials
             if credentials is None or state.transactions.queue is not None:
                 return True  # not a login, or one that is only queued
             return self._admits_login(connection, credentials(arguments), now)
@@ -142,7 +142,7 @@ class Authorizer(NodePart):
     def _is_write(self, command: Definition, arguments: Arguments) -> bool:
         if command.writes(arguments) or "write" in command.flags:
             return True
-        is_write = admission_of(command).is_write
+        is_write = access_rule_of(command).is_write
         return is_write is not None and is_write(arguments, self._parser.level)
 
     def _admits_login(
@@ -289,8 +289,8 @@ class Authorizer(NodePart):
     def _denies_part(
         self, connection: Connection, command: Definition, arguments: Arguments
     ) -> bool:
-        """Whether the known users may forbid one of the `Admission.parts` of a call."""
-        parts = admission_of(command).parts
+        """Whether the known users may forbid one of the `AccessRule.parts` of a call."""
+        parts = access_rule_of(command).parts
         if parts is None:
             return False
         try:

@@ -25,7 +25,7 @@ from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
 from quorate.node.logins.permissions import check_call, check_name, unknown_subcommand
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import (
-    Admission,
+    AccessRule,
     Barrier,
     CommandResult,
     Credentials,
@@ -50,7 +50,7 @@ def _credentials_of_auth(arguments: Arguments) -> Credentials:
     "AUTH [username] password",
     "noscript fast no_auth",
     "Logs in.",
-    admission=Admission(credentials=_credentials_of_auth),
+    access_rule=AccessRule(credentials=_credentials_of_auth),
 )
 def auth(context: NodeContext, *arguments: bytes) -> Reply:
     if len(arguments) == 1 and context.part(Logins).known.users.default.passwords is None:
@@ -72,7 +72,7 @@ def _credentials_of_hello(arguments: Arguments) -> Credentials | None:
     "Chooses the version of the protocol.",
     Trait.NOT_IN_TRANSACTION,
     is_raw=True,
-    admission=Admission(credentials=_credentials_of_hello),
+    access_rule=AccessRule(credentials=_credentials_of_hello),
 )
 def hello(context: NodeContext) -> Reply:
     state, overview = context.state, context.part(Overview)

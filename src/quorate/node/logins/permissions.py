@@ -8,7 +8,7 @@ from quorate.kv.acl.selectors import UNKNOWN_NAME, RuleError
 from quorate.kv.acl.users import User
 from quorate.kv.errors import RefusedError
 from quorate.kv.table.definition import Definition
-from quorate.node.requests.node_command import admission_of
+from quorate.node.requests.node_command import access_rule_of
 from quorate.node.requests.parser import Arguments, CommandTable, Parser
 from quorate.node.traits import Trait
 
@@ -49,7 +49,7 @@ def check_call(user: User, command: Definition, arguments: Arguments, parser: Pa
 
 def check_permission(user: User, command: Definition, arguments: Arguments, parser: Parser) -> None:
     """Does what `check_call` does, but does not refuse an unknown subcommand."""
-    check = admission_of(command).check
+    check = access_rule_of(command).check
     if check is not None:
         check(user, arguments, parser)
     elif "no_auth" not in command.flags and Trait.NO_RULE not in command.traits:
@@ -66,7 +66,7 @@ def check_name(table: CommandTable, rule: str) -> None:
         if name not in MISSING_COMMANDS:
             raise RuleError(UNKNOWN_NAME)
         return
-    if error := admission_of(command).rule_error:
+    if error := access_rule_of(command).rule_error:
         raise RuleError(error)
     if Trait.NO_RULE in command.traits and rule[0] == "-":
         raise RuleError(

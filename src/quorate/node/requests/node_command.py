@@ -59,7 +59,7 @@ NodeRun: TypeAlias = "Callable[..., CommandResult]"
 """Takes a `NodeContext` and the arguments."""
 
 
-class Admission(NamedTuple):
+class AccessRule(NamedTuple):
     """What the `Authorizer` has to learn from the arguments of a call."""
 
     check: Callable[[User, Arguments, Parser], None] | None = None
@@ -75,7 +75,7 @@ class Admission(NamedTuple):
     """If not empty, the error for any ACL rule that names the command."""
 
 
-BY_RULES = Admission()
+BY_RULES = AccessRule()
 
 
 class NodeCommand(Definition):
@@ -94,7 +94,7 @@ class NodeCommand(Definition):
         subcommands: Subcommands[Any] | None,
         traits: tuple[Trait, ...],
         is_raw: bool,
-        admission: Admission,
+        access_rule: AccessRule,
     ) -> None:
         super().__init__(
             Syntax(syntax),
@@ -109,7 +109,7 @@ class NodeCommand(Definition):
         self.traits = traits
         self.is_raw = is_raw
         """Whether `run` gets only the context, which avoids copying very many arguments."""
-        self.admission = admission
+        self.access_rule = access_rule
 
 
 class NodeFamily:
@@ -131,11 +131,12 @@ class NodeFamily:
         keys: str = "r",
         subcommands: Subcommands[Any] | None = None,
         is_raw: bool = False,
-        admission: Admission = BY_RULES,
+        access_rule: AccessRule = BY_RULES,
     ) -> Callable[[NodeRun], NodeRun]:
         """Returns a decorator that makes a function the definition of a command.
 
-        `Definition` and `NodeCommand` explain the arguments.
+        `Definition` and `NodeCommand` explain the arguments. The usual flags are `fast`, `admin`,
+        and `loading stale` if it needs no data. Only a new kind of entry needs a `level`.
         """
 
         def define(run: NodeRun) -> NodeRun:
@@ -150,7 +151,7 @@ class NodeFamily:
                 subcommands=subcommands,
                 traits=self._traits + traits,
                 is_raw=is_raw,
-                admission=admission,
+                access_rule=access_rule,
             )
             self.commands[command.name.upper().encode()] = command
             return run
@@ -158,8 +159,8 @@ class NodeFamily:
         return define
 
 
-def admission_of(command: Definition) -> Admission:
-    return command.admission if isinstance(command, NodeCommand) else BY_RULES
+def access_rule_of(command: Definition) -> AccessRule:
+    return command.access_rule if isinstance(command, NodeCommand) else BY_RULES
 
 
 def needs_cluster(command: Definition) -> bool:

@@ -29,7 +29,7 @@ from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
 from quorate.server.config import ServerConfig, ServerEnvironment, StartError
-from quorate.server.life.rejoining import check_can_rejoin, check_is_known, is_initialized
+from quorate.server.life.rejoining import check_can_rejoin, check_need_to_rejoin, is_initialized
 from quorate.server.life.running_node import RunningNode
 from quorate.server.peers.links import LONGEST_BACKOFF_S
 from quorate.server.peers.queries import status_or_error
@@ -106,7 +106,7 @@ class Inquiry:
         answers = list(filter(None, await asyncio.gather(*map(self._ask_member, servers))))
         for status in answers:
             if status.cluster_id == self._cluster_id:
-                check_is_known(status, self._own, self._data_id, servers)
+                check_need_to_rejoin(status, self._own, self._data_id, servers)
         # A member with the data of this cluster shows that nothing is founded here.
         with_data = [status for status in answers if status.last_index]
         if with_data and all(status.cluster_id != self._cluster_id for status in with_data):

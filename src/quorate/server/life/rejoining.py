@@ -4,7 +4,7 @@
 with advice. The node does what an operator would do, and only while its directory has neither an
 entry nor a snapshot. So no data is ever discarded, and a removed member stays out with its data.
 
-1. `check_is_known`: the node starts as a founder of a new cluster, and stops when a member says
+1. `check_need_to_rejoin`: the node starts as a founder of a cluster, and stops if a member says
    that the cluster exists: at once, or later if the members were down (`founding` keeps asking).
    It has no vote meanwhile.
 2. `become_joining`: the directory gets a new identity without members, as `--join` makes it. Such a
@@ -57,7 +57,9 @@ class ClusterExistsError(StartError):
         """The client addresses of the members that were asked."""
 
 
-def check_is_known(status: NodeStatus, own: Member, data_id: str, servers: tuple[str, ...]) -> None:
+def check_need_to_rejoin(
+    status: NodeStatus, own: Member, data_id: str, servers: tuple[str, ...]
+) -> None:
     """Decides from the status of a member of its cluster whether a node without data must rejoin.
 
     Raises:

@@ -1,4 +1,4 @@
-"""Decides which writes a full cluster executes, by what they do; from level 8 on.
+"""Decides which writes get `OOM` above `maxmemory`, by what they do; from level 8 on.
 
 | a write that                                           | may add                             |
 |--------------------------------------------------------|-------------------------------------|
