@@ -1,6 +1,7 @@
 """Finds the definition of each request, has the `Authorizer` admit it, and runs it.
 
 A request joins an open transaction, is answered by this node alone, or goes to `PendingRequests`.
+A blocking one becomes a `Waiter` with a deadline, and goes to `BlockedClients`.
 This module knows no command by its name: see `requests.node_command` and `node.traits`.
 """
 

@@ -14,8 +14,6 @@ gave. So a node whose address has changed only has to connect to the others.
 Whether a hello is acceptable at all is decided by `peer_rules.refuse_reason`. With TLS,
 `why_unproven` comes first: a hello counts only if the certificate proves its sender. Hellos also
 go to `Founding`, which chooses the origin that this node announces.
-
-What `PeerAdmission` knows of one other node: its links, its addresses and its processes.
 """
 
 from collections.abc import Mapping

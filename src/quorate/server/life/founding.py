@@ -29,7 +29,11 @@ from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us
 from quorate.server.config import ServerConfig, ServerEnvironment, StartError
-from quorate.server.life.rejoining import check_can_rejoin, check_need_to_rejoin, is_initialized
+from quorate.server.life.rejoining import (
+    check_embedded_can_rejoin,
+    check_need_to_rejoin,
+    is_initialized,
+)
 from quorate.server.life.running_node import RunningNode
 from quorate.server.peers.links import LONGEST_BACKOFF_S
 from quorate.server.peers.queries import status_or_error
@@ -177,7 +181,7 @@ async def attend_founding(running: RunningNode) -> None:
         has_waited = now() >= began_at + patience_s
         await inquiry.ask()
         if config.is_embedded:
-            check_can_rejoin(running)
+            check_embedded_can_rejoin(running)
         if inquiry.doubt not in ("", doubt):
             log.warning("the first election waits: %s", inquiry.doubt)
         doubt = inquiry.doubt

@@ -9,7 +9,8 @@ entry nor a snapshot. So no data is ever discarded, and a removed member stays o
    It has no vote meanwhile.
 2. `become_joining`: the directory gets a new identity without members, as `--join` makes it. Such a
    node has no vote.
-3. `request_admission`: the node starts again, and runs `quorate member rejoin` as a client.
+3. `request_admission`: the node starts again, and runs `quorate member rejoin` as a client
+   (`admin.members`).
 
 After a crash, a directory with that identity and an empty log continues with step 3, or with step 1
 if only the members can say where they serve operators. Once the node has entries it was added, and
@@ -81,7 +82,7 @@ def check_need_to_rejoin(
     )
 
 
-def check_can_rejoin(running: RunningNode) -> None:
+def check_embedded_can_rejoin(running: RunningNode) -> None:
     """Stops an embedded node that has lost its data, if rejoining lacks an `admin` port."""
     config, founding = running.config, running.node.founding
     if not founding.members_with_data:
