@@ -141,6 +141,19 @@ def test_late_refusal_moves_a_search_that_is_still_there():
     assert progress.next_index == 6
 
 
+def test_end_of_a_search_forgets_its_probes():
+    """An idle leader kept the timed-out probes of each follower for the rest of its term."""
+    progress = Progress(next_index=6, now=0, first_id=1)
+    send(progress, 1, last_index=5)
+    progress.expire(100)
+    send(progress, 2, last_index=5, expires_at=200)
+    progress.succeeded(2, match_index=5)
+    progress.restart()
+    send(progress, 3, last_index=6, expires_at=300)
+    progress.failed(1, next_index=3)
+    assert progress.earliest_expiry() == 300
+
+
 def test_late_refusal_is_ignored():
     progress = pipelining(matched=5)
     send(progress, 11, last_index=9)

@@ -23,7 +23,7 @@ from quorate.raft.leader.snapshot_transfer import SnapshotTransfer
 from quorate.raft.records import SentAppend
 
 MAX_EXPIRED_PROBES: Final = 8
-"""How many of the latest timed-out probes are remembered."""
+"""How many of the latest timed-out probes are remembered while probing."""
 
 
 class Progress:
@@ -181,8 +181,9 @@ class Progress:
             self._large_id = 0
         self.match_index = max(self.match_index, match_index)
         self.next_index = max(self.next_index, self.match_index + 1)
-        if answered_in_time:
+        if answered_in_time and self.probing:
             self.probing = False
+            self._expired_probes.clear()
 
     def installed(self, index: int) -> None:
         """Records that the follower has a durable snapshot up to `index`."""
