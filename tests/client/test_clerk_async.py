@@ -97,10 +97,15 @@ async def test_close_while_connecting():
         await write
 
 
-def test_other_event_loop_is_refused(cluster):
+def test_clerk_moves_to_the_next_event_loop_with_its_session(cluster):
     clerk = AsyncClerk(cluster.addresses)
-    with asyncio.Runner() as runner:
-        runner.run(clerk.append("k", "x"))
+    assert [asyncio.run(clerk.append("k", "x")) for _ in range(3)] == [1, 2, 3]
+    assert len(cluster.acked) == 1
+    asyncio.run(clerk.close())
+
+
+async def test_second_running_event_loop_is_refused(cluster):
+    async with AsyncClerk(cluster.addresses) as clerk:
+        await clerk.append("k", "x")
         with pytest.raises(RuntimeError, match="event loop"):
-            asyncio.run(clerk.append("k", "x"))
-        runner.run(clerk.close())
+            await asyncio.to_thread(asyncio.run, clerk.append("k", "x"))

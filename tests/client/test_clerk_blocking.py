@@ -11,6 +11,7 @@ from collections import Counter
 import pytest
 from tests.client.core.fake_cluster import FakeCluster
 from tests.server.conftest import HANG_S
+from tests.support.eventually import eventually
 
 from quorate.client.clerk.blocking import Clerk
 from quorate.client.core.errors import NotExecutedError
@@ -55,29 +56,26 @@ def test_too_many_open_files(kind):
     assert "Too many open files" in ended.stdout, ended.stderr
 
 
-def test_clerk_is_refused_after_fork(cluster):
+def test_forked_child_has_its_own_connection_and_session(cluster):
     # On a shared socket, each process would read replies meant for the other.
     with Clerk(cluster.addresses) as clerk:
         clerk.append("k", "a", timeout=20)
-        read, write = os.pipe()
         child = os.fork()
         if child == 0:
-            message = b"no error"
+            length = 0
             try:
-                clerk.append("k", "b", timeout=20)
-            except RuntimeError as error:
-                message = str(error).encode()
-            clerk.close()
-            os.write(write, message)
-            os._exit(0)
-        os.waitpid(child, 0)
-        os.close(write)
-        with os.fdopen(read, "rb") as pipe:
-            assert pipe.read().startswith(b"a Clerk belongs to the process that made it")
-        assert clerk.append("k", "c", timeout=20) == 2
+                length = clerk.append("k", "b", timeout=20)
+                clerk.close()
+            finally:
+                os._exit(length)
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 2
+        assert clerk.append("k", "c", timeout=20) == 3
+        assert (
+            len(cluster.servers[0].connections) == cluster.count_requests(b"QUORATE.SESSION") == 2
+        )
 
 
-def test_threads_take_turns(cluster):
+def test_threads_share_a_clerk(cluster):
     with Clerk(cluster.addresses) as clerk:
         lengths = []
 
@@ -99,8 +97,10 @@ def test_timeout_while_other_thread_calls(cluster):
         slow = threading.Thread(target=clerk.get, args=("slow",), kwargs={"timeout": 20})
         slow.start()
         arrived.wait(20)
-        with pytest.raises(NotExecutedError, match="other threads"):
+        cluster.hold_back(b"QUORATE.SESSION", lambda: None)  # replies keep their order
+        with pytest.raises(NotExecutedError, match="deadline"):
             clerk.append("k", "x", timeout=0.01)
+        eventually(lambda: cluster.count_requests(b"QUORATE.SESSION"), "it has arrived")
         cluster.drop_connections()  # so that the slow call is sent again
         slow.join()
         assert clerk.append("k", "x", timeout=20) == 1

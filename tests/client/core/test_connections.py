@@ -4,7 +4,7 @@ import pytest
 from tests.client.core.scripted_clerk import OK, ScriptedClerk, clerk_with_session, connected_clerk
 
 from quorate.client.core.clerk.operations import append, get, put
-from quorate.client.core.clerk.server_choice import MAX_RESUMPTIONS
+from quorate.client.core.engine.server_choice import MAX_RESUMPTIONS
 from quorate.client.core.errors import TooManyCallsError
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorate.client.core.clerk.deadlines import DeadlineHeap, deadline_after
+from quorate.client.core.engine.deadlines import DeadlineHeap, deadline_after
 
 TICKETS = st.integers(min_value=1, max_value=300)
 

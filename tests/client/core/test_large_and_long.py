@@ -8,8 +8,7 @@ from tests.client.core.scripted_clerk import (
     connected_clerk,
 )
 
-from quorate.client.core.clerk.operations import get, put
-from quorate.client.core.clerk.script_run import run_script
+from quorate.client.core.clerk.operations import get, put, run_script
 from quorate.protocol.replies import ErrorReply
 
 

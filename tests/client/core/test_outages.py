@@ -3,9 +3,8 @@
 import pytest
 from tests.client.core.scripted_clerk import FIXED, SERVERS, ScriptedClerk
 
-from quorate.client.core.causes import advice_on, describe_failures
 from quorate.client.core.clerk.operations import get
-from quorate.client.core.outages import OutageWatch
+from quorate.client.core.outages import OutageWatch, advice_on, describe_failures
 from quorate.protocol.replies import ErrorReply
 
 SECOND = 1_000_000

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import ScriptedClerk
 
 from quorate.client.core.clerk.operations import get
-from quorate.client.core.clerk.server_choice import Purpose, ServerChoice
+from quorate.client.core.engine.server_choice import Purpose, ServerChoice
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 

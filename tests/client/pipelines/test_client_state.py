@@ -3,95 +3,14 @@
 import random
 
 import pytest
-import redis
-from tests.node.memory_cluster import SECOND, Cluster
+from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
+from tests.node.memory_cluster import SECOND
 
 from quorate import NotExecutedError, OutcomeUnknownError, SessionExpiredError
 from quorate.client.core.errors import is_busy
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, StepResult
+from quorate.protocol.replies import ErrorReply
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 from quorate.wire.announcement import Levels
-
-
-class Driver:
-    """Carries the steps out. `fault` runs after each sending, and says whether the link is lost."""
-
-    def __init__(self, cluster, timeout_s=60, known=None, seed=0):
-        self.cluster, self.link = cluster, None
-        self.fault = lambda _: False
-        self.known = known or KnownCluster(("client:1",))
-        self.conversation = ClientState(self.known, timeout_s * SECOND, random.Random(seed))
-
-    def call(self, *lines):
-        commands = [line.encode().split() for line in lines]
-        steps = self.conversation.call(commands, self.cluster.now, is_linked=self.link is not None)
-        try:
-            step = next(steps)
-            while True:
-                result = self.carry_out(step)
-                result.now = self.cluster.now
-                step = steps.send(result)
-        except StopIteration as end:
-            return end.value
-        except BaseException:
-            self.link = None
-            raise
-
-    def carry_out(self, step):
-        match step:
-            case Pause(duration_us):
-                self.cluster.run(duration_us)
-            case OpenLink(address):
-                server = self.cluster[int(address[-1])]
-                if server not in self.cluster.up:
-                    return StepResult(failure=OSError("refused"))
-                self.link = server.connect()
-            case Exchange(commands):
-                return self.exchange(commands)
-        return StepResult()
-
-    def exchange(self, commands):
-        if self.link.is_closed:
-            return StepResult(failure=OSError("closed"))
-        for words in commands:
-            self.link.send(*words)
-        is_lost, replies = self.fault(commands), []
-        while not is_lost and not self.link.is_closed:
-            self.cluster.run(SECOND // 100)
-            replies += self.link.take_replies()
-            if len(replies) == len(commands):
-                return StepResult(replies=replies, is_sent=True)
-        return StepResult(replies=replies, failure=OSError("lost"), is_sent=True)
-
-    def lose_reply(self, then, to=b"QUORATE.BATCH"):
-        def fault(commands):
-            if commands[0][0] != to:
-                return False
-            self.fault = lambda _: False
-            self.cluster.settle()
-            then()
-            return True
-
-        self.fault = fault
-
-
-def started(**options):
-    cluster = Cluster(**options)
-    cluster.run_until_led()
-    return cluster
-
-
-def crash_all(cluster):
-    for server in cluster.up:
-        cluster.crash(server)
-
-
-def repair(cluster):
-    for node in sorted(cluster.down):
-        cluster.restart(cluster[node])
-    cluster.heal()
 
 
 def random_faults(cluster, rng):
@@ -223,20 +142,20 @@ def test_users_that_take_turns_keep_their_sessions():
     other.call("ACL SETUSER app on >secret +@all ~*", "AUTH app secret")
     for n in range(1, 7, 2):
         assert one.call("INCR n") + other.call("INCR n") == [n, n + 1]
-        other.link = None
+        other.disconnect()
 
 
 def test_hello_cannot_bring_an_earlier_login_back():
     driver = Driver(started())
     driver.call("ACL SETUSER app on >secret +@all", "AUTH app secret")
     assert "options" in str(driver.call("HELLO 2 AUTH default any", "AUTH app secret")[0])
-    driver.link = None
+    driver.disconnect()
     assert driver.call("ACL WHOAMI") == [b"app"]
 
 
-def test_postponed_login_is_known_as_redis_py_reports_it():
-    text = "TRYAGAIN too many failed logins from this address: this one was not checked"
-    assert is_busy(redis.connection.DefaultParser.parse_error(text))
+def test_postponed_login_is_tried_again():
+    text = "too many failed logins from this address: this one was not checked"
+    assert is_busy(ErrorReply("TRYAGAIN", text))
 
 
 @pytest.mark.parametrize("line", ["ACL DELUSER app", "QUORATE.ASK 2 QUORATE.MEMBER REMOVE 9"])

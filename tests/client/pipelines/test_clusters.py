@@ -3,14 +3,12 @@
 import random
 
 import pytest
-from tests.client.pipelines.test_client_state import Driver, crash_all, repair, started
+from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
 from tests.node.memory_cluster import SECOND
 
 from quorate import OutcomeUnknownError, WrongClusterError
-from quorate.client.core.cluster_pin import ClusterPin
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import OpenLink
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster
 from quorate.codec.origin import Origin
 from quorate.protocol.predecessor import Predecessor
 
@@ -40,22 +38,22 @@ class Site:
 
 
 class TwoClusterDriver(Driver):
-    """Moves `cluster` to that of its link, and keeps the two clocks together."""
+    """Keeps the two clocks together."""
 
     def __init__(self, site, pin):
-        super().__init__(site.own, known=site.known)
+        super().__init__(site.own, 30, site.known, site.rng.random(), pin)
         self.site = site
-        self.conversation = ClientState(site.known, 30 * SECOND, site.rng, pin)
+        self.pass_time(0)
 
-    def carry_out(self, step):
+    def cluster_at(self, address):
+        return self.site.other if address == "other:1" else self.site.own
+
+    def pass_time(self, duration_us):
         site = self.site
-        if isinstance(step, OpenLink):
-            self.cluster = site.other if step.address == "other:1" else site.own
-        result = super().carry_out(step)
-        now = max(site.own.now, site.other.now)
+        now = max(site.own.now, site.other.now) + duration_us
         for cluster in (site.own, site.other):
+            cluster.settle()
             cluster.run(now - cluster.now)
-        return result
 
 
 @pytest.mark.parametrize("origin", [UNRELATED, SUCCESSOR])

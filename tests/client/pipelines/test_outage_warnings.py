@@ -1,7 +1,7 @@
 """The warnings of `quorate.Redis` and of a Clerk's waiting calls, with nodes in virtual time."""
 
 import pytest
-from tests.client.pipelines.test_client_state import Driver, crash_all, repair, started
+from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
 
 from quorate import NotExecutedError
 

@@ -1,12 +1,16 @@
 """Blocking commands and subscriptions of `core.pipelines`, with real nodes in virtual time."""
 
 import pytest
-from tests.client.pipelines.test_client_state import Driver, crash_all, started
+from tests.client.pipelines.memory_driver import Driver, crash_all, started
 from tests.node.memory_cluster import SECOND
 
 from quorate import MessageGap, NotExecutedError, OutcomeUnknownError
-from quorate.client.core.pipelines.steps import Listen, StepResult
-from quorate.client.core.pipelines.subscriber import MAX_KEPT_REPLIES, MAX_UNREAD_BYTES
+from quorate.client.core.pipelines.subscriber import (
+    MAX_KEPT_REPLIES,
+    MAX_UNREAD_BYTES,
+    SubscriberCore,
+    SubscriberRequest,
+)
 
 
 def once(driver, name, action):
@@ -23,7 +27,7 @@ def once(driver, name, action):
 
 
 def cancel(driver):
-    driver.conversation.cancel(driver.cluster.now)
+    driver.caller.cancel(driver.cluster.now)
 
 
 def test_idle_wait_writes_nothing_and_keeps_its_timeout():
@@ -33,7 +37,7 @@ def test_idle_wait_writes_nothing_and_keeps_its_timeout():
     driver.fault = lambda commands: sent.append(commands[0][0])
     assert driver.call("BLPOP jobs 4.5") == [None]
     assert 4.5 * SECOND <= cluster.now - began < 4.6 * SECOND
-    assert sent == [b"QUORATE.CLUSTER", *[b"QUORATE.AWAIT"] * 3]
+    assert sent == [b"QUORATE.IDENTITY", *[b"QUORATE.AWAIT"] * 3]
 
 
 @pytest.mark.parametrize("command", ["BLPOP jobs 3", "XREAD BLOCK 3000 STREAMS jobs 0"])
@@ -78,10 +82,8 @@ def test_time_in_a_wait_leaves_time_to_find_another_node():
 def test_busy_queue_costs_one_round_trip():
     driver = Driver(started())
     driver.call("RPUSH jobs a b c")
-    # The driver's exchanges take 10 ms, so the time of the first is left out.
-    driver.cluster.run, run = lambda _: driver.cluster.settle(), driver.cluster.run
     driver.call("BLPOP jobs 0")
-    driver.cluster.run, sent = run, []
+    sent = []
     driver.fault = lambda commands: sent.append(commands[0][0])
     assert driver.call("BLPOP jobs 0") == [[b"jobs", b"b"]]
     assert sent == [b"QUORATE.BATCH"]
@@ -117,50 +119,29 @@ def test_pop_that_cannot_be_undone_says_so():
 # --------------------------------------------------------------------- subscriptions
 
 
-class Subscriber(Driver):
-    def __init__(self, cluster, **options):
-        super().__init__(cluster, **options)
-        self.is_node_busy = False
-        self.state = self.conversation.new_subscriber()
-        self._steps = self.state.run(cluster.now)
-        self._step = next(self._steps)
+class SubscriberDriver(Driver):
+    def new_core(self, rng):
+        return SubscriberCore(self.route, rng, self.timeout_us)
 
     def submit(self, line):
-        return self.state.submit(line.encode().split())
+        self.core.submit(SubscriberRequest.of(line.encode().split()), self.cluster.now)
 
-    def advance(self, result):
-        result.now = self.cluster.now
-        self._step = self._steps.send(result)
+    def inject(self, replies):
+        for reply in replies:
+            self.core.received(min(self.links), reply, self.cluster.now)
 
     def receive(self, count):
         items = []
-        while len(items) < count:
-            if self.state.has_unread:
-                items.append(self.state.take())
-            else:
-                self.advance(self.carry_out(self._step))
+        for _ in range(count):
+            self.run_until(lambda: self.core.has_unread)
+            items.append(self.core.take())
         return items
-
-    def idle(self, duration_us):
-        end = self.cluster.now + duration_us
-        while self.cluster.now < end:
-            self.advance(self.carry_out(self._step))
-
-    def carry_out(self, step):
-        if not isinstance(step, Listen):
-            return super().carry_out(step)
-        for words in step.commands:
-            self.link.send(*words)
-        self.cluster.run(min(step.timeout_us, SECOND // 10))
-        failure = OSError("closed") if self.link.is_closed else None
-        busy_at = self.cluster.now if step.probes and self.is_node_busy else 0
-        return StepResult(replies=self.link.take_replies(), failure=failure, busy_at=busy_at)
 
 
 @pytest.mark.parametrize("fail", [lambda c: c.crash(c[1]), lambda c: c.isolate(1)])
 def test_subscriptions_move_to_another_node(fail):
     cluster = started()
-    subscriber = Subscriber(cluster)
+    subscriber = SubscriberDriver(cluster)
     for line in ("SUBSCRIBE a b", "PSUBSCRIBE p*", "SSUBSCRIBE s", "UNSUBSCRIBE b"):
         subscriber.submit(line)
     subscriber.receive(5)
@@ -177,7 +158,7 @@ def test_subscriptions_move_to_another_node(fail):
 
 
 def subscribed(cluster, **options):
-    subscriber = Subscriber(cluster, **options)
+    subscriber = SubscriberDriver(cluster, **options)
     subscriber.submit("SUBSCRIBE a b")
     subscriber.receive(2)
     return subscriber
@@ -199,21 +180,18 @@ def test_subscriber_stays_with_a_busy_node():
     link.send = lambda *_: None
     subscriber.idle(12 * SECOND)
     assert subscriber.link is link
-    assert not subscriber.state.has_unread
+    assert not subscriber.core.has_unread
 
 
 def test_wait_for_a_busy_node_leaves_the_time_to_find_another():
-    class BusyAtFirst(Driver):
-        has_waited = False
-
-        def exchange(self, commands):
-            if self.has_waited or commands[0][0] != b"GET":
-                return super().exchange(commands)
-            self.has_waited = True
-            self.cluster.run(2 * SECOND)
-            return StepResult(failure=OSError("lost"), is_sent=True, busy_at=self.cluster.now)
-
-    assert BusyAtFirst(started(), timeout_s=1).call("GET k") == [None]
+    driver = Driver(started(), timeout_s=1)
+    driver.call("PING")
+    driver.link.send, driver.is_node_busy = lambda *_: None, True
+    ended = driver.start("GET k")
+    driver.idle(SECOND * 5 // 2)
+    driver.link.close()
+    driver.run_until(lambda: ended)
+    assert ended == [[None]]
 
 
 def test_outage_is_reported_and_the_subscriptions_return():
@@ -242,7 +220,7 @@ def test_subscriber_without_subscriptions_reports_no_outage():
     subscriber.receive(1)
     crash_all(cluster)
     subscriber.idle(3 * SECOND)
-    assert not subscriber.state.has_unread
+    assert not subscriber.core.has_unread
 
 
 def test_lost_permission_ends_only_its_subscription():
@@ -252,13 +230,13 @@ def test_lost_permission_ends_only_its_subscription():
     error, gap = subscriber.receive(2)
     assert "permissions" in str(error)
     assert isinstance(gap, MessageGap)
-    assert subscriber.state.confirmations() == [[b"subscribe", b"a", 1]]
+    assert subscriber.core.confirmations() == [[b"subscribe", b"a", 1]]
 
 
 def test_unread_messages_are_replaced_by_a_gap():
     subscriber = subscribed(started())
     large = [b"message", b"a", bytes(MAX_UNREAD_BYTES // 2)]
-    subscriber.advance(StepResult(replies=[large, large, [b"message", b"a", b"last"]]))
+    subscriber.inject([large, large, [b"message", b"a", b"last"]])
     gap, *messages = subscriber.receive(3)
     assert isinstance(gap, MessageGap)
     assert messages == [large, [b"message", b"a", b"last"]]
@@ -268,7 +246,7 @@ def test_unread_confirmations_are_limited_too():
     """A program that only sends tasks of Celery subscribes for each, and never reads."""
     subscriber = subscribed(started())
     confirmation = [b"unsubscribe", bytes(MAX_UNREAD_BYTES // (4 * MAX_KEPT_REPLIES)), 0]
-    subscriber.advance(StepResult(replies=[confirmation] * 4 * MAX_KEPT_REPLIES))
+    subscriber.inject([confirmation] * 4 * MAX_KEPT_REPLIES)
     *kept, gap = subscriber.receive(MAX_KEPT_REPLIES + 1)
     assert kept == [confirmation] * MAX_KEPT_REPLIES
     assert isinstance(gap, MessageGap)

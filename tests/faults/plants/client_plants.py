@@ -1,34 +1,29 @@
 """Bugs planted in the core of `quorate.Redis`."""
 
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.failover import Failover
-from quorate.client.core.pipelines.sender import Sender
+from quorate.client.core.pipelines.link import CommandLink
 
 
 def batch_sent_again_with_new_numbers(patches):
-    exchange = Failover.exchange
-    seen = set()
+    send_batch = CommandLink._send_batch
 
-    def renumbering(self, commands):
-        name, *arguments = commands[0]
-        if name == b"QUORATE.BATCH":
-            session, token, seq, *rest = arguments
-            if (session, token, seq) in seen:
-                commands = [[name, session, token, b"%d" % (int(seq) + 1000), *rest]]
-            seen.add((session, token, seq))
-        return exchange(self, commands)
+    def renumbering(self, batch):
+        if batch.is_in_doubt:
+            batch.seq += 1000
+            batch.session.next_seq += 1000
+        send_batch(self, batch)
 
-    patches.setattr(Failover, "exchange", renumbering)
+    patches.setattr(CommandLink, "_send_batch", renumbering)
 
 
 def unanswered_batch_called_not_executed(patches):
-    error_for = Sender.error_for
+    leave = CommandLink._leave
 
-    def without_doubt(self, failure):
-        self._is_in_doubt = False
-        return error_for(self, failure)
+    def without_doubt(self, request, error):
+        leave(self, request, error)
+        request.may_be_executed = False
 
-    patches.setattr(Sender, "error_for", without_doubt)
+    patches.setattr(CommandLink, "_leave", without_doubt)
 
 
 def watched_keys_not_sent(patches):

@@ -3,25 +3,28 @@
 # Operations have a `timeout`, because only the Clerk can tell whether a write was executed.
 # ruff: noqa: ASYNC109
 
-import asyncio
+import random
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Any, Self, TypeVar
 
-from quorate.client.clerk.async_driver import AsyncDriver, loop_time_us
-from quorate.client.clerk.base import BaseClerk, Builder
+from quorate.client.clerk.base import BaseClerk, Builder, route_to
 from quorate.client.clerk.feeds.methods import AsyncFeedMethods
 from quorate.client.clerk.handles.modes import Async
 from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncLock
 from quorate.client.clerk.locks.driver import KeeperDriver
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.transactions import AsyncTransaction, run_async_transaction
-from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
+from quorate.client.clerk.waiting import AsyncWaits
 from quorate.client.connection.access import Access
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.coordination.contender import lock_terms
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
 OperationResult = TypeVar("OperationResult")
@@ -35,7 +38,7 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
             await clerk.get("greeting")  # b"hello"
 
     It has the arguments, methods and errors of `Clerk`. Its methods are awaited, and `scan` is an
-    asynchronous iterator. A call in another event loop than the first raises `RuntimeError`.
+    asynchronous iterator. It serves one event loop at a time; a second gets a `RuntimeError`.
 
     The Clerk connects at the first call. Any number of tasks may call it concurrently; they share
     one connection and one session, except for calls with `wait` and subscriptions. Cancelling a
@@ -43,9 +46,11 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
     """
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        self._driver = AsyncDriver(servers, access, settings)
-        self._waiting = AsyncWaitingDriver(self._driver, servers, access, settings)
-        self._keeper = KeeperDriver(servers, access, settings)
+        route, dialer = route_to(servers, access, settings)
+        new_core = partial(ClerkCore, route, random.SystemRandom())
+        self._driver = AsyncDriver(new_core, dialer, route.cluster)
+        self._waiting = AsyncWaits(self._driver, route, dialer)
+        self._keeper = KeeperDriver(route, dialer)
         self._arguments = servers, access, settings
 
     def __getstate__(self) -> dict[str, Any]:
@@ -103,11 +108,10 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
 
         If `change` raises an exception, nothing is written.
         """
-        loop = asyncio.get_running_loop()
-        deadline = deadline_after(timeout, loop_time_us(loop))
+        deadline = deadline_after(timeout, monotonic_us())
 
         def execute(operation: Operation[OperationResult]) -> Awaitable[OperationResult]:
-            return self._driver.execute(operation, seconds_until(deadline, loop_time_us(loop)))
+            return self._driver.execute(operation, seconds_until(deadline, monotonic_us()))
 
         return await run_async_transaction(change, execute)
 
@@ -137,7 +141,7 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         Calls in progress end as if they had timed out.
         """
         await self._waiting.close()  # first: a consumer learns from it why its transaction fails
-        await self._driver.close(self._waiting.close_sessions())
+        await self._driver.close()
         await self._keeper.close()
 
     async def __aenter__(self) -> Self:

@@ -25,12 +25,15 @@ from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.connection.access import Access, FilePath, access_to
 from quorate.client.connection.environment import default_access, default_urls
 from quorate.client.core.clerk import operations
-from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.clerk.script_run import ScriptResult, run_script
+from quorate.client.core.clerk.operations import Operation, ScriptResult, run_script
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.feeds import commands as feed_commands
 from quorate.client.core.feeds.changes import FeedInfo
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.core.urls import parse_urls
+from quorate.client.drivers.dialer import Dialer
+from quorate.client.drivers.notices import outages_at
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -68,6 +71,21 @@ def _describe(function: Callable[..., Any], build: Builder) -> None:
     (result,) = get_args(get_args(signature.return_annotation)[0])
     function.__annotations__ = build.__annotations__ | {"return": result}
     vars(function)["__signature__"] = signature.replace(return_annotation=result)
+
+
+def route_to(
+    servers: tuple[str, ...], access: Access, settings: ClerkSettings
+) -> tuple[Route, Dialer]:
+    """Returns what all parts of a new Clerk share."""
+    route = Route(
+        KnownCluster(servers, outages=outages_at(servers)),
+        ClusterPin(),
+        settings,
+        Profile(access.login),
+        follows_leader=True,
+        races=settings.reply_timeout_us == ClerkSettings().reply_timeout_us,
+    )
+    return route, Dialer(access.tls, settings.connect_timeout_us)
 
 
 class BaseClerk(HandleSource[Mode_co]):

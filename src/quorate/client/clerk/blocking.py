@@ -1,23 +1,26 @@
 """The blocking Clerk."""
 
+import random
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Self, TypeVar
 
-from quorate.client.clerk.base import BaseClerk, Builder
-from quorate.client.clerk.blocking_driver import BlockingDriver
+from quorate.client.clerk.base import BaseClerk, Builder, route_to
 from quorate.client.clerk.feeds.methods import FeedMethods
 from quorate.client.clerk.handles.modes import Blocking
 from quorate.client.clerk.locks.blocking import Election, Lock
 from quorate.client.clerk.locks.thread import KeeperThread
 from quorate.client.clerk.subscriptions import Subscription
 from quorate.client.clerk.transactions import Transaction, run_transaction
-from quorate.client.clerk.waiting_drivers import BlockingWaitingDriver
+from quorate.client.clerk.waiting import BlockingWaits
 from quorate.client.connection.access import Access
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.coordination.contender import lock_terms
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.blocking import BlockingDriver
 from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
@@ -42,12 +45,10 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         OutcomeUnknownError: the write was executed once or not at all. Reads never raise this.
         TypeError: a key or value is neither bytes nor str.
         ValueError: the timeout is negative or not a number, or a `ttl` is not positive.
-        RuntimeError: this process was forked from the one that made the Clerk.
 
-    The Clerk connects at the first call. Threads may share a Clerk, but their calls take turns; for
-    concurrent calls, use one Clerk per thread, or `AsyncClerk`. A call with `wait` and a
-    subscription have connections of their own, and hold up no other call. After a fork, the child
-    process needs a Clerk of its own. Ctrl-C ends a call like a timeout.
+    The Clerk connects at the first call. Threads may call it concurrently; they share one
+    connection and one session. A call with `wait` and a subscription have connections of their own.
+    A forked process gets its own connections and sessions. Ctrl-C ends a call like a timeout.
 
     Args:
         servers: addresses of nodes of the cluster: `"HOST:PORT,HOST:PORT,..."`, or several
@@ -68,9 +69,11 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
     """
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        self._driver = BlockingDriver(servers, access, settings)
-        self._waiting = BlockingWaitingDriver(self._driver, servers, access, settings)
-        self._keeper = KeeperThread(servers, access, settings)
+        route, dialer = route_to(servers, access, settings)
+        new_core = partial(ClerkCore, route, random.SystemRandom())
+        self._driver = BlockingDriver(new_core, dialer, route.cluster)
+        self._waiting = BlockingWaits(self._driver, route, dialer)
+        self._keeper = KeeperThread(route, dialer)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
@@ -146,7 +149,7 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         """
         self._keeper.close()
         self._waiting.close()
-        self._driver.close(self._waiting.close_sessions())
+        self._driver.close()
 
     def __enter__(self) -> Self:
         return self

@@ -3,11 +3,10 @@
 from collections.abc import AsyncIterator, Iterator
 from typing import Self
 
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
 from quorate.client.core.clerk.waiting import ChannelMessage, received_of
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.pipelines.subscriber import MessageGap
-from quorate.client.drivers.asynchronous import SubscriberTask
-from quorate.client.drivers.blocking import SubscriberThread
+from quorate.client.drivers.subscribers import AsyncSubscriber, SubscriberThread
 from quorate.runtime.clock import monotonic_us
 
 
@@ -52,7 +51,7 @@ class Subscription:
 class AsyncSubscription:
     """A `Subscription` for `async for` and `async with`."""
 
-    def __init__(self, subscriber: SubscriberTask) -> None:
+    def __init__(self, subscriber: AsyncSubscriber) -> None:
         self._subscriber = subscriber
 
     async def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:

@@ -7,7 +7,7 @@ from typing import Protocol, cast
 from quorate.client.connection.encryption import Encryption
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect
-from quorate.runtime.net.tcp import SentBytes, drop_unacknowledged, keep_alive
+from quorate.runtime.net.tcp import drop_unacknowledged, keep_alive
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 
@@ -43,7 +43,6 @@ class AsyncConnection(asyncio.Protocol):
         self._was_aborted = False
         self._failure: Exception | None = None
         self._transport: asyncio.Transport
-        self._sent: SentBytes
 
     async def open(self, *, timeout_s: float) -> None:
         """Connects, or raises `OSError`. Call this before any other method."""
@@ -60,12 +59,6 @@ class AsyncConnection(asyncio.Protocol):
         except ssl.SSLError as error:
             self._fail(error)
 
-    def take_progress(self) -> bool:
-        """Returns whether the server has acknowledged more bytes since the last call."""
-        if self._transport.is_closing():
-            return False
-        return self._sent.have_moved(waiting=self._transport.get_write_buffer_size())
-
     def pause_reading(self) -> None:
         if not self._transport.is_closing():
             self._transport.pause_reading()
@@ -79,17 +72,9 @@ class AsyncConnection(asyncio.Protocol):
         self._was_aborted = True
         self._close()
 
-    def close_after(self, requests: bytes) -> None:
-        """Sends last requests as far as that needs no waiting, and ends the connection."""
-        self._was_aborted = True
-        self.send(requests)
-        self.pause_reading()
-        asyncio.get_running_loop().call_soon(self._transport.abort)  # uvloop writes after this turn
-
     def _write(self, data: bytes) -> None:
         if not self._transport.is_closing():  # after a reset, uvloop would raise a RuntimeError
             self._transport.write(data)
-            self._sent.add(len(data))
 
     def _fail(self, error: Exception) -> None:
         self._failure = error
@@ -106,7 +91,6 @@ class AsyncConnection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)  # uvloop's has no such base
         connected = transport.get_extra_info("socket")
         keep_alive(connected)
-        self._sent = SentBytes(connected)
 
     def data_received(self, data: bytes) -> None:
         try:

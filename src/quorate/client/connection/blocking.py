@@ -6,7 +6,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from quorate.client.connection.encryption import Encryption
 from quorate.runtime.net.tcp import SentBytes, drop_unacknowledged, keep_alive
@@ -14,13 +14,20 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 _REPLY_BYTES = 64 * 1024
 _STREAM_BYTES = 1024 * 1024
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+"""A socket from redis-py does its own TLS."""
+
+
+class ParserOfReplies(Protocol):
+    def receive(self, data: bytes, /) -> list[Any]:
+        """Returns the replies that these bytes complete, or raises `ProtocolError`."""
 
 
 class BlockingConnection:
     """Sends commands and reads replies. After an `OSError` or `ProtocolError`, close it.
 
-    The methods of the first group wait. Those of the second never do: they are for a caller that
-    polls several connections.
+    The methods of the first group wait. Those of the second never do: they are for the drivers,
+    which poll several connections.
 
     Args:
         connected: the socket.
@@ -30,6 +37,7 @@ class BlockingConnection:
 
     Attributes:
         timeout_s: the longest silence of the server while a method waits; None for no limit.
+        outgoing: the bytes that the socket has not taken yet.
     """
 
     def __init__(
@@ -37,37 +45,36 @@ class BlockingConnection:
         connected: socket.socket,
         server: str,
         tls: ssl.SSLContext | None,
-        parser: ReplyParser | None = None,
+        parser: ParserOfReplies | None = None,
     ) -> None:
         self.timeout_s: float | None = None
         self._socket = connected
         connected.setblocking(False)
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        keep_alive(connected)
+        if connected.family != socket.AF_UNIX:
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if not connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
+                keep_alive(connected)
         self._encryption = Encryption(server, tls)
         self._parser = parser or ReplyParser()
-        self._outgoing = bytearray()
+        self.outgoing = bytearray()
         self._replies: deque[ReceivedReply] = deque()
         self._sent = SentBytes(connected)
-        self._has_received = False
+        self._has_last_requests = False
 
     def close(self) -> None:
         self._socket.close()
 
-    def close_after(self, commands: Iterable[Sequence[bytes]]) -> None:
-        """Sends last commands as far as that needs no waiting, and closes the connection."""
-        with contextlib.closing(self), contextlib.suppress(OSError):
+    def send_last(self, commands: Iterable[Sequence[bytes]]) -> None:
+        """Sends commands as far as that needs no waiting. `abort` does not drop them."""
+        self._has_last_requests = True
+        with contextlib.suppress(OSError):
             self.queue(commands)
             self.flush()
 
-    def interrupt(self) -> None:
-        """Makes a method fail that waits in another thread, which `close` alone would not."""
-        with contextlib.suppress(OSError):  # the connection has ended already
-            self._socket.shutdown(socket.SHUT_RDWR)
-
     def abort(self) -> None:
         """Closes the connection, and drops the bytes that have not reached the server."""
-        drop_unacknowledged(self._socket)
+        if not self._has_last_requests:
+            drop_unacknowledged(self._socket)
         self.close()
 
     # ------------------------------------------------------------------ methods that wait
@@ -105,7 +112,7 @@ class BlockingConnection:
 
     def _wait_until_sent(self) -> None:
         self.flush()
-        while self._outgoing:
+        while self.outgoing:
             self._wait(select.POLLOUT)
             self.flush()
 
@@ -130,11 +137,6 @@ class BlockingConnection:
     def fileno(self) -> int:
         return self._socket.fileno()
 
-    @property
-    def awaited_events(self) -> int:
-        """The events to poll for."""
-        return select.POLLIN | select.POLLOUT if self._outgoing else select.POLLIN
-
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Adds commands for `flush` to send."""
         self._add(self._encryption.send(encode_commands(commands)))
@@ -142,23 +144,23 @@ class BlockingConnection:
     def flush(self) -> None:
         """Sends as many of the queued bytes as the socket accepts."""
         try:
-            while self._outgoing:
-                del self._outgoing[: self._socket.send(self._outgoing)]
-        except BlockingIOError:
+            while self.outgoing and (sent := self._socket.send(self.outgoing)):
+                del self.outgoing[:sent]
+        except _WOULD_BLOCK:
             pass
 
-    def collect(self, replies: list[ReceivedReply]) -> None:
-        """Appends the replies that have arrived; those before a failure stay in the list."""
+    def take_replies(self) -> list[Any] | None:
+        """Reads once, and returns the replies that are complete; None if no byte has arrived."""
         try:
-            while True:
-                replies += self._parser.receive(self._read(_REPLY_BYTES))
-        except BlockingIOError:
-            pass
+            plain = self._read(_REPLY_BYTES)
+        except _WOULD_BLOCK:
+            return None
+        self._sent.note_reply()
+        return self._parser.receive(plain)
 
     def take_progress(self) -> bool:
-        """Returns whether bytes have moved, in either direction, since the last call."""
-        has_received, self._has_received = self._has_received, False
-        return self._sent.have_moved(waiting=len(self._outgoing)) or has_received
+        """Returns whether the server has acknowledged more bytes since the last call or reply."""
+        return self._sent.have_moved(waiting=len(self.outgoing))
 
     def _read(self, max_bytes: int) -> bytes:
         data = self._socket.recv(max_bytes)
@@ -166,12 +168,11 @@ class BlockingConnection:
             if self._encryption.is_in_handshake:
                 raise ConnectionAbortedError("TLS/SSL connection has been closed (EOF)")
             raise ConnectionResetError("it has closed the connection")
-        self._has_received = True
         plain, answer = self._encryption.receive(data)
         if answer:
             self._add(answer)
         return plain
 
     def _add(self, data: bytes) -> None:
-        self._outgoing += data
+        self.outgoing += data
         self._sent.add(len(data))

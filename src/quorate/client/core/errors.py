@@ -13,6 +13,9 @@ from quorate.protocol.replies import UNDONE, ErrorReply
 class ClerkError(Exception):
     """Base class of `NotExecutedError`, `OutcomeUnknownError` and `LockLostError`."""
 
+    reply: ErrorReply | None = None
+    """The node's own error, if this stands for one."""
+
 
 class NotExecutedError(ClerkError):
     """The operation was not executed and never will be. It is safe to call again."""
@@ -170,13 +173,14 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "UNAVAILABLE": (Meaning.UNKNOWN, UnavailableError),  # answers reads only
 }
 
+NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earlier request")
+"""Stands for the replies after one that `ends_connection`."""
 _BUSY = (
     "UNAVAILABLE the read",
     "UNAVAILABLE invalid username",
     "NOTLEADER ",
     "NOTEXECUTED it",
     "TRYAGAIN too many",
-    "too many failed logins",  # redis-py may have removed TRYAGAIN
 )
 """The prefixes of the errors of a busy node. The code alone could come from a script's error."""
 _LACKING_OPERATION = ("ERR unknown command", "ERR syntax error")
@@ -215,15 +219,12 @@ def access_error_of(reply: object) -> type[AccessError] | None:
 
 def is_busy(reply: object) -> bool:
     """Whether a node has not executed a command that another node, or a later attempt, may."""
-    return isinstance(reply, Exception) and str(reply).startswith(_BUSY)
+    return isinstance(reply, ErrorReply) and str(reply).startswith(_BUSY)
 
 
-def code_of(reply: object) -> str:
-    """Returns the code of an error; redis-py removes `ERR` and other codes that it knows."""
-    if not isinstance(reply, Exception):
-        return ""
-    word = str(reply).partition(" ")[0]
-    return word if word.isalpha() and word.isupper() else "ERR"
+def is_error(reply: object) -> bool:
+    """Inside an array, a parser may have made an exception of an error."""
+    return isinstance(reply, (ErrorReply, Exception))
 
 
 def meaning_of(code: str) -> Meaning:
@@ -250,4 +251,6 @@ def error_of(refusal: ErrorReply) -> ClerkError:
         text = f"{text.strip()}; the cluster has this operation after `quorate member raise-level`"
     elif refusal.code == "OOM":
         text = f"{text} Remove data, or raise the limit with `CONFIG SET maxmemory`"
-    return exception_of(refusal.code)(text)
+    error = exception_of(refusal.code)(text)
+    error.reply = refusal
+    return error

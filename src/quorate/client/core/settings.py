@@ -21,7 +21,9 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
         connect_timeout_us: the timeout for connecting, and again for the node's first answer.
         reply_timeout_us: how long a connection may be silent in both directions while a
             reply is due. Then the Clerk tries another node. It is longer than the 3 s after which
-            a node itself times a request out, so that the node's answer still arrives.
+            a node itself times a request out, so that the node's answer still arrives. With
+            the default, a node that is frozen or cut off is left within a second; any other value
+            turns that off.
         rested_timeout_us: replaces `reply_timeout_us` on a connection that was idle for at least
             this long, until bytes move again. A firewall may have dropped it in the meantime.
         attempt_delay_us: how long to wait for a node's answer before trying the next one as well.

@@ -1,217 +1,281 @@
-"""Executes calls and keeps subscriptions in an event loop."""
+"""The driver for asyncio.
+
+Calls that begin in one turn of the event loop share one turn of the driver, and so one batch. The
+sockets belong to the driver, not to the loop, so it moves to the loop of its next call once the
+last one has stopped. If a loop ends while elements have to be put back, a thread takes that over.
+"""
 
 import asyncio
 import contextlib
-from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import Any, ClassVar
+import os
+from collections.abc import AsyncGenerator, Callable, Iterable
+from functools import partial
+from typing import Any, TypeVar
 
-from quorate.client.core.errors import NotExecutedError
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.steps import (
-    Exchange,
-    Listen,
-    OpenLink,
-    Pause,
-    Step,
-    StepResult,
-    Steps,
-    Words,
-)
-from quorate.client.core.pipelines.subscriber import SubscriberRequest, SubscriberState
-from quorate.client.drivers.notices import log_outages, note_cancelled_pop
+from quorate.client.connection.blocking import BlockingConnection
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.interface import Connect, DriverCall
+from quorate.client.core.errors import ClerkError
+from quorate.client.core.pipelines.caller import RedisCaller
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Words
+from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.dialer import Dialed
+from quorate.client.drivers.notices import log_outages
+from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
 
+Result = TypeVar("Result")
 
-class AsyncLink(ABC):
-    """One connection at a time. Its methods raise one of `_FAILURES` if that cannot be used.
+_MIN_DELAY_S = 0.001  # uvloop would run an earlier timer at once, again and again
 
-    Attributes:
-        wake: ends a `Listen`. It is set when something arrives, and may be set from outside.
-    """
 
-    _FAILURES: ClassVar[tuple[type[Exception], ...]]
+class AsyncDriver(SocketDriver[CoreT]):
+    """For one event loop at a time. Only `post` may be called from elsewhere."""
 
-    def __init__(self) -> None:
-        self.wake = asyncio.Event()
+    def _start(self) -> None:
+        super()._start()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._next_turn: asyncio.Handle | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._turn_waiters: list[asyncio.Future[None]] = []
+        self._loop_watch: AsyncGenerator[None] | None = None
 
-    async def carry_out(self, step: Step | Listen) -> StepResult:
-        result = StepResult()
+    async def execute(self, operation: Operation[Result], seconds: float | None) -> Result:
+        """Returns the result of a Clerk's operation, or raises its error."""
+        deadline = None if seconds is None else deadline_after(seconds, monotonic_us())
+        loop = self.running_loop()
+        future: asyncio.Future[Result | ClerkError] = loop.create_future()
+        call = DriverCall(operation, deadline, partial(_resolve, future))
+        self._schedule(call, loop)
         try:
-            match step:
-                case Exchange(commands):
-                    await self._exchange(commands, result)
-                case Listen(commands, timeout_us, probes):
-                    if probes:
-                        await self._probe(result)
-                    await self._listen(commands, timeout_us, result)
-                case OpenLink(address):
-                    await self.close()
-                    await self._open(address)
-                case Pause(duration_us):
-                    await asyncio.sleep(duration_us / 1e6)
-        except self._FAILURES as error:
-            result.failure, result.is_refusal = error, self._is_refusal(error)
-        result.now = monotonic_us()
+            result = await future
+        except BaseException:
+            self.abandon(call)
+            raise
+        if isinstance(result, ClerkError):
+            raise result
         return result
 
-    async def _probe(self, result: StepResult) -> bool:
-        """Returns whether the silent node is only busy, and notes that in the result."""
-        is_busy = await self._is_busy()
-        if is_busy:
-            result.busy_at = monotonic_us()
-        return is_busy
+    def submit(self, call: DriverCall) -> None:
+        self._schedule(call, self.running_loop())
 
-    async def _listen(self, commands: list[Words], timeout_us: int, result: StepResult) -> None:
-        self.wake.clear()
-        if commands:
-            await self._send(commands)
-        self._collect(result.replies)
-        if not result.replies:
-            timer = asyncio.get_running_loop().call_later(timeout_us / 1e6, self.wake.set)
+    async def wait_until(self, condition: Callable[[], object]) -> None:
+        """Waits until all that was posted has run, and the condition holds after a turn."""
+        loop = self.running_loop()
+        while self._posted or not condition():
+            self._turn_waiters.append(future := loop.create_future())
             try:
-                await self.wake.wait()
+                await future
             finally:
-                timer.cancel()
-            self._collect(result.replies)
+                self._turn_waiters.remove(future)
 
-    @property
-    @abstractmethod
-    def is_open(self) -> bool:
-        """Whether it has a connection of this process, which the node may have ended."""
+    async def wait_until_put_back(self) -> None:
+        await self.wait_until(lambda: not self._core.is_putting_back)
 
-    @abstractmethod
+    async def flush(self) -> None:
+        """Runs what was posted, and waits until the attempts that it has dropped have ended."""
+        self.running_loop()
+        self._take_turn(())
+        if cancelled := [task for task in self._tasks if task.cancelling()]:
+            await asyncio.wait(cancelled)
+
     async def close(self) -> None:
-        """Closes the connection. Another task may call this, to make the present step fail."""
+        """Closes the core for good."""
+        self.running_loop()
+        self._close_core()
+        await self.flush()
 
-    @abstractmethod
-    async def _open(self, address: str) -> None: ...
+    # ------------------------------------------------------------------ the event loop
 
-    @abstractmethod
-    async def _exchange(self, commands: list[Words], result: StepResult) -> None: ...
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        """Moves to the running loop; raises `RuntimeError` while another one uses the driver."""
+        if os.getpid() != self._process:
+            self._enter_process()
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            old = self._open_loop()
+            if old is not None and (old.is_running() or len(self._calls) > len(self._posted)):
+                raise RuntimeError("this client is in use in another event loop")
+            self._leave_loop()
+            self._loop = loop
+            for number, connection in self._connections.items():
+                self._watch(number, connection)
+            self._next_turn = loop.call_soon(self._take_scheduled_turn, list(self._connections))
+        return loop
 
-    @abstractmethod
-    async def _send(self, commands: list[Words]) -> None: ...
+    def _open_loop(self) -> asyncio.AbstractEventLoop | None:
+        return None if self._loop is None or self._loop.is_closed() else self._loop
 
-    @abstractmethod
-    def _collect(self, replies: list[Any]) -> None:
-        """Appends replies and messages that have arrived."""
+    def _leave_loop(self) -> None:
+        for number in list(self._attempts):
+            self._disconnect(number)
+            self._core.connection_lost(number, monotonic_us(), "its event loop has ended")
+        for connection in self._connections.values():
+            self._unwatch(connection)
+        for handle in (self._next_turn, self._timer):
+            if handle is not None:
+                handle.cancel()
+        self._loop = self._next_turn = self._timer = None
+        self._tasks = set()
+        self._stop_watching_loop()
 
-    @abstractmethod
-    async def _is_busy(self) -> bool:
-        """Asks the silent node on a second connection; see `client.core.clerk.probes`."""
-
-    @abstractmethod
-    def _is_refusal(self, error: Exception) -> bool: ...
-
-
-async def execute(call: Steps[list[Any]], state: ClientState, link: AsyncLink) -> list[Any]:
-    """Returns the replies of a call of `state`.
-
-    If a blocking pop is cancelled, this learns the pop's outcome and puts its element back before
-    the cancellation goes on.
-    """
-    try:
-        return await _drive(call, state, link, None)
-    except BaseException as error:
+    async def _watch_loop(self) -> AsyncGenerator[None]:
+        """Is closed by `asyncio.run` after all tasks, whose cancellation may abandon pops."""
         try:
-            if state.is_popping and not isinstance(error, GeneratorExit):
-                state.cancel(monotonic_us())
-                finishing = asyncio.create_task(_finish_cancelled(call, state, link))
-                while not finishing.done():
-                    with contextlib.suppress(asyncio.CancelledError):  # anyio cancels repeatedly
-                        await asyncio.wait([finishing])
+            yield
         finally:
-            call.close()
-            state.drop_queue()
-            await link.close()
-        raise
+            if self._loop_watch is not None:
+                self._loop_watch = None
+                self._hand_over()
 
+    def _stop_watching_loop(self) -> None:
+        watch, self._loop_watch = self._loop_watch, None
+        if watch is not None:
+            with contextlib.suppress(StopIteration):
+                watch.aclose().send(None)
 
-async def _finish_cancelled(call: Steps[list[Any]], state: ClientState, link: AsyncLink) -> None:
-    try:
-        await link.close()
-        await _drive(call, state, link, StepResult.interrupted(monotonic_us()))
-    except BaseException as outcome:
-        note_cancelled_pop(outcome)
-        if not isinstance(outcome, Exception):
+    def _hand_over(self) -> None:
+        """Lets a thread finish the core's work, and begins anew."""
+        self._disconnect_all()
+        self._leave_loop()
+        cores, new_core = [self._core], self._new_core
+        self._replace_core()
+        self._calls.clear()
+        heir = BlockingDriver(
+            lambda: cores.pop() if cores else new_core(), self._dialer, self._cluster
+        )
+        heir.post(lambda core, now: core.disconnected(now))
+        heir.close()
+
+    # ------------------------------------------------------------------ turns
+
+    def _post(self, posted: DriverCall | Callable[[Any, int], object]) -> None:
+        self._enter_process()
+        try:
+            loop = self.running_loop()
+        except RuntimeError:  # as for a finalizer
+            self._posted.append(posted)
+            if (own := self._open_loop()) is not None:
+                own.call_soon_threadsafe(self._take_turn, ())
+        else:
+            self._schedule(posted, loop)
+
+    def _schedule(
+        self, posted: DriverCall | Callable[[Any, int], object], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        self._posted.append(posted)
+        if self._next_turn is None and not self._stage:
+            self._next_turn = loop.call_soon(self._take_scheduled_turn, ())
+
+    def _take_scheduled_turn(self, ready: Iterable[int]) -> None:
+        self._next_turn = None
+        self._take_turn(ready)
+
+    def _take_timed_turn(self) -> None:
+        self._timer = None
+        self._take_turn(())
+
+    def _take_turn(self, ready: Iterable[int]) -> None:
+        if (loop := self._loop) is None:
+            return
+        try:
+            self._turn(ready)
+        except BaseException:
+            loop.call_soon(self._take_turn, ())  # which recovers
             raise
+        due = self._core.deadline()
+        # A timer that fires too early is harmless, and cheaper than a new one.
+        if due is not None and (self._timer is None or due < self._wake_at):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._wake_at, delay_s = due, max(_MIN_DELAY_S, (due - monotonic_us()) / 1e6)
+            self._timer = loop.call_later(delay_s, self._take_timed_turn)
+        if self._core.is_putting_back != (self._loop_watch is not None):
+            self._toggle_loop_watch()
+        for future in self._turn_waiters:
+            _resolve(future, None)
+        if self._cluster.outages.notices:
+            log_outages(self._cluster.outages)
 
+    def _toggle_loop_watch(self) -> None:
+        if self._loop_watch is not None:
+            self._stop_watching_loop()
+            return
+        self._loop_watch = self._watch_loop()
+        with contextlib.suppress(StopIteration):
+            self._loop_watch.asend(None).send(None)
 
-async def _drive(
-    call: Steps[list[Any]], state: ClientState, link: AsyncLink, result: StepResult | None
-) -> list[Any]:
-    try:
-        step = next(call) if result is None else call.send(result)
-        while True:
-            log_outages(state.outages)
-            step = call.send(await link.carry_out(step))
-    except StopIteration as end:
-        log_outages(state.outages)
-        replies: list[Any] = end.value
-        return replies
+    # ------------------------------------------------------------------ sockets
 
-
-class SubscriberTask:
-    """Keeps subscriptions in a task; its methods are those of `SubscriberThread`."""
-
-    def __init__(self, state: SubscriberState, link: AsyncLink) -> None:
-        self._state = state
-        self._link = link
-        self._changed = asyncio.Event()
-        self._awaited: set[SubscriberRequest] = set()
-        self._task = asyncio.create_task(self._run(), name="quorate subscriber")
-        self._task.add_done_callback(lambda _: self._changed.set())
-
-    @property
-    def is_closed(self) -> bool:
-        return self._task.done()
-
-    @property
-    def has_unread(self) -> bool:
-        return self._state.has_unread
-
-    async def submit(self, words: Words) -> SubscriberRequest:
-        request = self._state.submit(words)
-        self._link.wake.set()
-        if request.is_subscribe:
-            self._awaited.add(request)
+    def _dial(self, to: Connect) -> None:
+        async def dial() -> None:
+            result: Dialed | Exception
             try:
-                if not await self._until(lambda: request.is_done):
-                    raise NotExecutedError("the subscription is closed")
-            finally:
-                self._awaited.remove(request)
-        return request
+                result = await self._dialer.dial(to.server)
+            except Exception as error:  # noqa: BLE001 - the core reports it
+                result = error
+            self._posted.append(partial(self._dialed, to.number, task, result))
+            self._take_turn(())
 
-    async def take(self, timeout_s: float | None) -> Any:  # noqa: ANN401 - a reply
-        if not self.has_unread:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(timeout_s):
-                    await self._until(lambda: self.has_unread)
-        if any(request.is_done for request in self._awaited):
-            await asyncio.sleep(0)  # redis-py notes a channel's handler after `submit` has returned
-        return self._state.take() if self.has_unread and not self.is_closed else None
+        task = self._attempts[to.number] = asyncio.create_task(dial(), name="quorate connection")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
-    async def close(self) -> None:
-        self._task.cancel()
-        await asyncio.wait([self._task])
+    def _disconnect(self, number: int) -> None:
+        if isinstance(task := self._attempts.get(number), asyncio.Task) and self._open_loop():
+            task.cancel()
+        super()._disconnect(number)
 
-    async def _until(self, condition: Callable[[], bool]) -> bool:
-        """Waits until the condition holds or the task has ended; returns the condition."""
-        while not condition() and not self.is_closed:
-            self._changed.clear()
-            await self._changed.wait()
-        return condition()
+    def _watch(self, number: int, connection: BlockingConnection) -> None:
+        assert self._loop is not None
+        self._loop.add_reader(connection.fileno(), self._take_turn, (number,))
+        if number in self._congested:
+            self._loop.add_writer(connection.fileno(), self._take_turn, (number,))
+        else:
+            self._loop.remove_writer(connection.fileno())
 
-    async def _run(self) -> None:
-        steps = self._state.run(monotonic_us())
-        step = next(steps)
-        task = asyncio.current_task()
-        assert task is not None
-        try:
-            while not task.cancelling():  # a timeout in a library may swallow the cancellation
-                step = steps.send(await self._link.carry_out(step))
-                self._changed.set()
-                log_outages(self._state.outages)
-        finally:
-            await self._link.close()
+    def _unwatch(self, connection: BlockingConnection) -> None:
+        if (loop := self._open_loop()) is not None:
+            loop.remove_reader(connection.fileno())
+            loop.remove_writer(connection.fileno())
+
+    def _discard(self, connection: BlockingConnection) -> None:
+        self._unwatch(connection)
+        connection.abort()
+
+
+def _resolve(future: asyncio.Future[Any], result: object) -> None:
+    if not future.done():
+        future.set_result(result)
+
+
+AsyncRedisCaller = RedisCaller[AsyncDriver[CommandLink]]
+
+
+async def run_call(caller: AsyncRedisCaller, commands: list[Words]) -> list[Any]:
+    """Returns the replies to commands, or raises the error of `ClientState.call`.
+
+    A cancellation waits a while until a blocking pop is put back: the process may exit next.
+    """
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[list[Any] | Exception] = loop.create_future()
+    try:
+        caller.start(commands, monotonic_us(), partial(_resolve, future))
+        result = await future
+    except BaseException as error:
+        links = caller.leave()
+        deadline = loop.time() + CANCELLED_TIMEOUT_US / 1e6
+        while links and isinstance(error, asyncio.CancelledError) and loop.time() < deadline:
+            # anyio cancels repeatedly. The first cancellation is raised below.
+            with contextlib.suppress(asyncio.CancelledError, TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    await links[-1].wait_until_put_back()
+                links.pop()
+        raise
+    if isinstance(result, Exception):
+        caller.leave()
+        raise result
+    return result

@@ -1,281 +1,337 @@
-"""Executes calls and keeps subscriptions in threads."""
+"""The driver for threads. It waits only in `selectors` and `threading`, which gevent patches.
 
+A caller sends its request itself. Of the threads that wait, one is the *reader*: it polls the
+sockets and takes the turns for all, and wakes another when it leaves. Nothing runs between calls,
+unless an element has to be put back. Only connections are made in threads of their own, because
+looking up a name cannot be interrupted.
+
+A signal handler or a finalizer may make a call while its thread is inside another. That call gets a
+core of its own, since the interrupted one may be in the middle of a turn.
+"""
+
+import _thread
+import atexit
+import contextlib
 import os
 import selectors
 import sys
 import threading
-import time
-from abc import ABC, abstractmethod
-from typing import Any, ClassVar, NamedTuple
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, TypeVar
 
-from quorate.client.core.errors import NotExecutedError
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.steps import (
-    Exchange,
-    Listen,
-    OpenLink,
-    Pause,
-    Step,
-    StepResult,
-    Steps,
-    Words,
-)
-from quorate.client.core.pipelines.subscriber import SubscriberRequest, SubscriberState
+from quorate.client.connection.blocking import BlockingConnection
+from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.interface import Connect, DriverCall
+from quorate.client.core.engine.states import NEVER
+from quorate.client.core.errors import ClerkError
+from quorate.client.core.pipelines.caller import RedisCaller
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Steps
+from quorate.client.drivers.dialer import Dialed
 from quorate.client.drivers.doorbell import Doorbell
-from quorate.client.drivers.notices import log_outages, note_cancelled_pop
+from quorate.client.drivers.notices import log_outages
+from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
 
-STOP_TIMEOUT_S = 1.0
-"""How long `close` waits for a subscriber's thread, which may be connecting to a silent node."""
+Result = TypeVar("Result")
+
+MAX_SLEEP_US = 1_000_000
+"""After this long, a waiting thread takes a turn itself: a signal handler may stall the reader."""
+EXIT_PATIENCE_US = 2_000_000
+"""How long an exiting process waits for a link that puts elements back."""
+_BELL = 0  # in place of a connection's number
 
 
-class BlockingLink(ABC):
-    """One connection at a time. Its methods raise one of `_FAILURES` if that cannot be used."""
+class BlockingDriver(SocketDriver[CoreT]):
+    """Any thread may use it."""
 
-    _FAILURES: ClassVar[tuple[type[Exception], ...]]
+    def _start(self) -> None:
+        super()._start()
+        self.lock = threading.RLock()
+        """Is held during a turn."""
+        self._threads: set[int] = set()  # those in `wait_until`
+        self._reader: int | None = None
+        self._sleepers: dict[int, threading.Lock] = {}  # the others, each blocked at its lock
+        self._conditions: dict[int, Callable[[], object]] = {}  # of sleepers without a call
+        self._selector: selectors.BaseSelector | None = None  # None after a change of the sockets
+        self._bell: Doorbell | None = None  # ends the reader's poll
+        self._discarded: list[BlockingConnection] = []  # they stay open while they are polled
+        self._has_background_thread = False
 
-    def carry_out(self, step: Step | Listen, wake: Doorbell | None = None) -> StepResult:
-        """Performs a step. `wake` ends a `Listen` early."""
-        result = StepResult()
+    def execute(self, operation: Operation[Result], timeout: float | None) -> Result:
+        """Returns the result of a Clerk's operation, or raises its error."""
+        deadline = None if timeout is None else deadline_after(timeout, monotonic_us())
+        call = DriverCall(operation, deadline)
         try:
-            match step:
-                case Exchange(commands):
-                    self._exchange(commands, result)
-                case Listen(commands, timeout_us, probes):
-                    if probes:
-                        self._probe(result)
-                    assert wake is not None
-                    self._listen(commands, timeout_us, wake, result)
-                case OpenLink(address):
-                    self.close()
-                    self._open(address)
-                case Pause(duration_us):
-                    time.sleep(duration_us / 1e6)
-        except self._FAILURES as error:
-            result.failure, result.is_refusal = error, self._is_refusal(error)
-        result.now = monotonic_us()
+            result: Result | ClerkError = self.complete(call)
+        except BaseException:
+            self.abandon(call)
+            raise
+        if isinstance(result, ClerkError):
+            raise result
         return result
 
-    def _probe(self, result: StepResult) -> bool:
-        """Returns whether the silent node is only busy, and notes that in the result."""
-        is_busy = self._is_busy()
-        if is_busy:
-            result.busy_at = monotonic_us()
-        return is_busy
+    def complete(self, call: DriverCall) -> Any:
+        """Submits a call, and returns its result. After an exception, `abandon` the call."""
+        if os.getpid() != self._process:
+            self._enter_process()
+        if not self._wait(lambda: call.outcome, NEVER, call):
+            return self._complete_nested(call)
+        assert call.outcome is not None
+        return call.outcome.result
 
-    def _listen(
-        self, commands: list[Words], timeout_us: int, wake: Doorbell, result: StepResult
-    ) -> None:
-        if commands:
-            self._send(commands)
-        self._collect(result.replies)
-        if not result.replies:
-            with selectors.DefaultSelector() as selector:  # eventlet removes `select.poll`
-                selector.register(self._fileno(), selectors.EVENT_READ)
-                selector.register(wake.socket, selectors.EVENT_READ)
-                selector.select(timeout_us / 1e6)
-            self._collect(result.replies)
+    def wait_until(self, condition: Callable[[], object], deadline: int | None = None) -> None:
+        """Runs the core until the condition holds after a turn, or until the deadline.
 
-    @property
-    @abstractmethod
-    def is_open(self) -> bool:
-        """Whether it has a connection of this process, which the node may have ended."""
+        It returns at once if this thread is inside the driver already.
+        """
+        self._enter_process()
+        self._wait(condition, NEVER if deadline is None else deadline, None)
 
-    @abstractmethod
+    def post_to_reader(self, action: Callable[[CoreT, int], object]) -> None:
+        """Like `post` for a driver that a thread keeps running, but takes no lock and no turn."""
+        self._posted.append(action)
+        self._ring()
+
+    def wait_until_sent(self) -> None:
+        self.wait_until(lambda: not self._congested)
+
+    def wait_until_put_back(self, deadline: int | None) -> None:
+        self.wait_until(lambda: not self._core.is_putting_back, deadline)
+
     def close(self) -> None:
-        """Closes the connection. Another thread may call this, to make the present step fail."""
+        """Closes the core for good, after the calls of other threads."""
+        self._enter_process()
+        calls = list(self._calls.items())
+        self.wait_until(lambda: all(self._calls.get(ticket) is not call for ticket, call in calls))
+        self._close_core()
 
-    @abstractmethod
-    def _open(self, address: str) -> None: ...
+    def _complete_nested(self, call: DriverCall) -> Any:
+        with contextlib.closing(BlockingDriver(self._new_core, self._dialer, self._cluster)) as own:
+            own_call = DriverCall(call.request, call.deadline)
+            try:
+                return own.complete(own_call)
+            except BaseException:
+                own.abandon(own_call)
+                raise
 
-    @abstractmethod
-    def _exchange(self, commands: list[Words], result: StepResult) -> None: ...
+    # ------------------------------------------------------------------ waiting
 
-    @abstractmethod
-    def _send(self, commands: list[Words]) -> None: ...
-
-    @abstractmethod
-    def _collect(self, replies: list[Any]) -> None:
-        """Appends replies and messages that have arrived."""
-
-    @abstractmethod
-    def _fileno(self) -> int: ...
-
-    @abstractmethod
-    def _is_busy(self) -> bool:
-        """Asks the silent node on a second connection; see `client.core.clerk.probes`."""
-
-    @abstractmethod
-    def _is_refusal(self, error: Exception) -> bool: ...
-
-
-def execute(call: Steps[list[Any]], state: ClientState, link: BlockingLink) -> list[Any]:
-    """Returns the replies of a call of `state`.
-
-    If an exception from a signal handler interrupts a blocking pop, this learns the pop's outcome
-    and puts its element back before the exception goes on. A second one ends that at once.
-    """
-    try:
-        return _drive(call, state, link, None)
-    except BaseException:
+    def _wait(self, is_done: Callable[[], object], deadline: int, call: DriverCall | None) -> bool:
+        """Returns False if this thread cannot wait here."""
+        me = threading.get_ident()
+        if me in self._threads or (sys.is_finalizing() and self._threads):
+            return False  # at exit, other threads stop wherever they are
+        ready: Iterable[int] | None = None
+        unsent = call
         try:
-            link.close()
-            if state.is_popping:
-                state.cancel(monotonic_us())
-                _finish_cancelled(call, state, link, StepResult.interrupted(monotonic_us()))
+            self._threads.add(me)
+            while True:
+                with self.lock:
+                    if self._stage:
+                        return False
+                    if self._reader == me:
+                        self._reader = None
+                    if unsent is not None:
+                        self._posted.append(unsent)
+                        unsent = None
+                    if ready is None:  # a connection may have ended since the last call
+                        ready = list(self._connections) if self._reader is None else ()
+                    self._take_turn(ready)
+                    if is_done() or (now := monotonic_us()) >= deadline:
+                        return True
+                    pause = self._prepare_pause(me, is_done, call)
+                    until = self._wake_at if self._reader == me else now + MAX_SLEEP_US
+                if self._cluster.outages.notices:
+                    log_outages(self._cluster.outages)
+                ready = pause(min(until - now, deadline - now, MAX_SLEEP_US) / 1e6)
+                if self._process != os.getpid():  # a greenlet outlives a fork
+                    raise RuntimeError("this call belongs to the parent process")
+                if call is not None and call.outcome is not None:
+                    return True
         finally:
-            call.close()
-            state.drop_queue()
+            try:
+                self._leave(me)
+            except BaseException:  # Ctrl-C
+                self._leave(me)
+                raise
+
+    def _prepare_pause(
+        self, me: int, is_done: Callable[[], object], call: DriverCall | None
+    ) -> Callable[[float], Iterable[int]]:
+        """Returns a function that waits for some seconds, and returns the ready connections."""
+        if self._reader is None:
+            self._reader = me
+            self._sleepers.pop(me, None)
+            self._wake_at = self._core.deadline() or NEVER
+            return partial(self._poll, self._selector or self._new_selector())
+        gate = self._sleepers[me] = threading.Lock()
+        gate.acquire()
+        if call is None:
+            self._conditions[me] = is_done
+        else:
+            call.on_result = lambda _: self._wake_sleeper(me)
+        return lambda seconds: () if gate.acquire(timeout=seconds) else list(self._connections)
+
+    def _poll(self, selector: selectors.BaseSelector, seconds: float) -> list[int]:
+        ready = []
+        for key, _ in selector.select(0 if self._posted else seconds):
+            if key.data != _BELL:
+                ready.append(key.data)
+            elif self._bell is not None:
+                self._bell.clear()
+        return ready
+
+    def _new_selector(self) -> selectors.BaseSelector:
+        # Not epoll, whose registrations a forked child would share. eventlet removes `poll`.
+        selector = self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+        try:
+            for number, connection in list(self._connections.items()):
+                room = selectors.EVENT_WRITE if number in self._congested else 0
+                selector.register(connection.fileno(), selectors.EVENT_READ | room, number)
+            self._bell = self._bell or Doorbell()
+            selector.register(self._bell.socket.fileno(), selectors.EVENT_READ, _BELL)
+        except BaseException as error:
+            self._selector = None
+            if not isinstance(error, OSError) or error.errno is None:  # not too many open files
+                raise
+        return selector
+
+    def _wake_sleeper(self, thread: int) -> None:
+        if (gate := self._sleepers.pop(thread, None)) is not None:
+            gate.release()
+
+    def _leave(self, me: int) -> None:
+        with self.lock:
+            if self._reader == me:
+                self._reader = None
+            if self._sleepers or self._conditions:
+                self._sleepers.pop(me, None)
+                self._conditions.pop(me, None)
+                if self._reader is None and self._sleepers:
+                    self._wake_sleeper(next(iter(self._sleepers)))
+            self._threads.discard(me)
+            if not self._threads:
+                self._rest()
+        if self._cluster.outages.notices:
+            log_outages(self._cluster.outages)
+
+    def _rest(self) -> None:
+        """Frees what only waiting threads need, and leaves the put-backs to a thread."""
+        while self._discarded:
+            self._discarded.pop().abort()
+        if not self._connections and (bell := self._bell) is not None:
+            self._bell = self._selector = None
+            bell.close()
+        if self._core.is_putting_back and not self._has_background_thread:
+            self._has_background_thread = _start_thread(self._put_back)
+            atexit.register(self._put_back_at_exit)
+
+    def _put_back(self) -> None:
+        self.wait_until_put_back(None)
+        with self.lock:
+            atexit.unregister(self._put_back_at_exit)
+            self._has_background_thread = False
+            if not self._threads:
+                self._rest()
+
+    def _put_back_at_exit(self) -> None:
+        self._has_background_thread = True
+        self.wait_until_put_back(monotonic_us() + EXIT_PATIENCE_US)
+        if self._core.is_putting_back:
+            self._cluster.outages.note_lost_element("its process exits")
+            log_outages(self._cluster.outages)
+
+    # ------------------------------------------------------------------ turns
+
+    def _post(self, posted: DriverCall | Callable[[Any, int], object]) -> None:
+        self._enter_process()
+        if sys.is_finalizing() and (self._threads or self._stage):
+            return  # a thread may have stopped with the lock
+        with self.lock:
+            self._posted.append(posted)
+            if not self._stage:  # else this thread is in a turn, which will find it
+                self._take_turn(())
+                self._ring()
+                if not self._threads:
+                    self._rest()
+
+    def _take_turn(self, ready: Iterable[int]) -> None:
+        if self._reader is None:
+            self._turn(ready)
+            while self._discarded:
+                self._discarded.pop().abort()
+        else:
+            wake_at, calls = self._wake_at, len(self._calls) + len(self._posted)
+            self._turn(ready)
+            has_news = ready or self._wake_at != wake_at or len(self._calls) != calls
+            if has_news or self._selector is None or (self._core.deadline() or NEVER) < wake_at:
+                self._ring()
+        if self._conditions:
+            for thread, is_done in list(self._conditions.items()):
+                if is_done():
+                    self._wake_sleeper(thread)
+
+    def _ring(self) -> None:
+        if self._threads and self._bell is not None:
+            self._bell.ring()
+
+    def _dial(self, to: Connect) -> None:
+        attempt = self._attempts[to.number] = object()
+
+        def dial() -> None:
+            result: Dialed | Exception
+            try:
+                result = self._dialer.dial_blocking(to.server)
+            except Exception as error:  # noqa: BLE001 - the core reports it
+                result = error
+            self._post(partial(self._dialed, to.number, attempt, result))
+
+        if not _start_thread(dial):
+            dial()
+
+    def _watch(self, _number: int, _connection: BlockingConnection) -> None:
+        self._selector = None
+
+    def _discard(self, connection: BlockingConnection) -> None:
+        self._selector = None
+        self._discarded.append(connection)
+
+
+def _start_thread(function: Callable[[], None]) -> bool:
+    """Returns False if there are too many threads, or the interpreter exits.
+
+    `Thread.start` would wait in Python code that Ctrl-C can interrupt. And a thread started like
+    this does not keep the process from exiting.
+    """
+    if sys.is_finalizing():
+        return False
+    try:
+        _thread.start_new_thread(function, ())
+    except RuntimeError:
+        return False
+    return True
+
+
+BlockingCaller = RedisCaller[BlockingDriver[CommandLink]]
+
+
+def run_call(caller: BlockingCaller, steps: Steps[list[Any]]) -> list[Any]:
+    """Returns the replies of a `ClientState.call`, or raises its error."""
+    try:
+        return caller.run(steps, BlockingDriver.complete)
+    except ClerkError:
+        caller.leave()
+        raise
+    except BaseException:
+        leave_call(caller)
         raise
 
 
-def put_back(state: ClientState, link: BlockingLink) -> None:
-    """Undoes the blocking pop of the last call, whose reply the program will not read."""
-    _finish_cancelled(state.put_back(monotonic_us(), is_linked=link.is_open), state, link, None)
-
-
-def _finish_cancelled(
-    call: Steps[Any], state: ClientState, link: BlockingLink, result: StepResult | None
-) -> None:
-    try:
-        _drive(call, state, link, result)
-    except BaseException as outcome:
-        note_cancelled_pop(outcome)
-        if not isinstance(outcome, Exception):
-            raise
-    else:
-        note_cancelled_pop(None)  # the exception has ended the core's generator
-    finally:
-        link.close()
-
-
-def _drive(
-    call: Steps[list[Any]], state: ClientState, link: BlockingLink, result: StepResult | None
-) -> list[Any]:
-    try:
-        step = next(call) if result is None else call.send(result)
-        while True:
-            log_outages(state.outages)
-            step = call.send(link.carry_out(step))
-    except StopIteration as end:
-        log_outages(state.outages)
-        replies: list[Any] = end.value
-        return replies
-
-
-class _Submission(NamedTuple):
-    """The events of a `submit` that waits. A finalizer may call it, so they need no shared lock."""
-
-    stepped: threading.Event
-    returned: threading.Event
-
-
-class SubscriberThread:
-    """Keeps subscriptions in a thread, so that they move on also while the program is busy.
-
-    Any thread may use it. It counts as closed in a forked process and while the interpreter exits,
-    because its thread is gone then, and may have left a lock held.
-
-    Args:
-        state: the subscriptions.
-        link: for this object alone.
-        bell: is rung when `take` would not wait.
-    """
-
-    def __init__(
-        self, state: SubscriberState, link: BlockingLink, bell: Doorbell | None = None
-    ) -> None:
-        self._state = state
-        self._link = link
-        self._bell = bell
-        self._wake = Doorbell()
-        self._changed = threading.Condition()
-        self._awaited: dict[SubscriberRequest, _Submission] = {}
-        self._process = os.getpid()
-        self._is_closed = False
-        self._thread = threading.Thread(target=self._run, name="quorate subscriber", daemon=True)
-        self._thread.start()
-
-    @property
-    def is_closed(self) -> bool:
-        return self._is_closed or self._process != os.getpid() or sys.is_finalizing()
-
-    def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
-        """Sends a command. One that subscribes returns when it is in effect or has failed.
-
-        Args:
-            words: the command.
-            patience_s: it also returns if the thread completes no step for this long. A finalizer
-                that runs in that thread may be waiting for a lock of the caller.
-        """
-        request = self._state.submit(words)
-        self._wake.ring()
-        if request.is_subscribe:
-            stepped, returned = threading.Event(), threading.Event()
-            self._awaited[request] = _Submission(stepped, returned)
-            try:
-                while not (request.is_done or self._is_closed) and stepped.wait(patience_s):
-                    stepped.clear()
-            finally:
-                del self._awaited[request]
-                returned.set()
-            if self._is_closed and not request.is_done:
-                raise NotExecutedError("the subscription is closed")
-        return request
-
-    def wait(self, timeout_s: float | None) -> bool:
-        """Returns whether there is something to `take`, at the latest after the timeout."""
-        if self.is_closed:
-            return False
-        with self._changed:
-            self._changed.wait_for(lambda: self._state.has_unread or self._is_closed, timeout_s)
-            return self._state.has_unread and not self._is_closed
-
-    def take(self, timeout_s: float | None) -> Any:  # noqa: ANN401 - a reply
-        """Returns what `SubscriberState.take` does; None after the timeout, or when closed."""
-        if self.is_closed:
-            return None
-        with self._changed:
-            item = self._state.take() if self.wait(timeout_s) else None
-        # redis-py notes the handler of a channel only after `submit` has returned.
-        for request, submission in self._awaited.copy().items():
-            if request.is_done:
-                submission.returned.wait()
-        return item
-
-    def close(self) -> None:
-        if self.is_closed:
-            return
-        with self._changed:
-            self._is_closed = True
-            self._notify()
-            self._wake.ring()
-        if threading.current_thread() is not self._thread:  # a finalizer runs in any thread
-            self._thread.join(STOP_TIMEOUT_S)
-
-    def _run(self) -> None:
-        steps = self._state.run(monotonic_us())
-        result = None
-        try:
-            while True:
-                with self._changed:
-                    if self._is_closed:
-                        return
-                    self._wake.clear()
-                    step = next(steps) if result is None else steps.send(result)
-                    self._notify()
-                log_outages(self._state.outages)
-                result = self._link.carry_out(step, self._wake)
-        finally:
-            self._link.close()
-            with self._changed:
-                self._is_closed = True
-                self._wake.close()
-                self._notify()
-
-    def _notify(self) -> None:
-        if self._bell is not None and (self._state.has_unread or self._is_closed):
-            self._bell.ring()
-        self._changed.notify_all()
-        for submission in tuple(self._awaited.values()):
-            submission.stepped.set()
+def leave_call(caller: BlockingCaller) -> None:
+    """Ends a call, and waits a while until a blocking pop is put back: the process may exit."""
+    deadline = monotonic_us() + CANCELLED_TIMEOUT_US
+    for link in caller.leave():
+        link.wait_until_put_back(deadline)

@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import threading
+import weakref
 
 
 class Doorbell:
@@ -14,6 +15,9 @@ class Doorbell:
 
     def __init__(self) -> None:
         self.socket, self._button = socket.socketpair()
+        self.socket.setblocking(False)
+        self._finalizer = weakref.finalize(self, _close, self.socket, self._button)
+        self._finalizer.atexit = False
         self._lock = threading.RLock()  # a finalizer may ring while its thread holds the lock
         self._is_ringing = False
 
@@ -25,10 +29,14 @@ class Doorbell:
 
     def clear(self) -> None:
         with self._lock, contextlib.suppress(OSError):
-            if self._is_ringing:
-                self._is_ringing = False
-                self.socket.recv(16)
+            self._is_ringing = False
+            self.socket.recv(16)  # in any case: Ctrl-C may have interrupted `ring`
 
     def close(self) -> None:
-        self.socket.close()
-        self._button.close()
+        self._finalizer.detach()
+        _close(self.socket, self._button)
+
+
+def _close(*sockets: socket.socket) -> None:
+    for each in sockets:
+        each.close()

@@ -7,19 +7,12 @@ import contextlib
 import logging
 from functools import lru_cache
 
-from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.outages import OutageWatch
 
 MAX_KNOWN_CLUSTERS = 1024
 """For how many lists of addresses a process keeps the state that its clients share."""
 
 log = logging.getLogger("quorate.client")
-
-
-def note_cancelled_pop(outcome: BaseException | None) -> None:
-    """Logs how a cancelled pop has ended, unless it has left its key as it was."""
-    if not isinstance(outcome, NotExecutedError):
-        log.warning("a cancelled pop may have lost an element: %r", outcome)
 
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)

@@ -1,9 +1,8 @@
 """`quorate.Redis` and `quorate.asyncio.Redis`: drivers of `core.pipelines` inside redis-py.
 
 Only the class of the pool's connections is replaced, so commands, pipelines, scripts and locks are
-redis-py's own code. Such a connection executes a call completely when redis-py sends it, over a
-*link*, which is an ordinary connection of redis-py to some node. Subscriptions have a second link,
-which a thread or a task reads.
+redis-py's own code. Such a connection executes a call completely when redis-py sends it. The
+connections of a pool share their links.
 """
 
 _INSTALL_HINT = "quorate.Redis needs redis-py 5 or later: pip install 'quorate[redis]'"

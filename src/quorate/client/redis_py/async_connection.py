@@ -2,25 +2,28 @@
 
 import inspect
 import math
+import threading
+import weakref
 from typing import Any
 
 from quorate.client.core.errors import ClerkError
-from quorate.client.core.pipelines.steps import Words
-from quorate.client.drivers.asynchronous import SubscriberTask, execute
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import Words
+from quorate.client.drivers.asynchronous import AsyncDriver, run_call
+from quorate.client.drivers.subscribers import AsyncSubscriber
 from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.errors import for_redis_py
-from quorate.client.redis_py.links import AsyncRedisPyLink
 
 
-class AsyncOnceConnection(OnceConnection):
+class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
     def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
-        self._link = AsyncRedisPyLink(self._link_class, self._options)
-        self._subscriber: SubscriberTask | None = None
+        super().__init__(AsyncDriver, threading.get_ident(), **options)
+        weakref.finalize(self, self._caller.close).atexit = False  # the loop would keep its links
+        self._subscriber: AsyncSubscriber | None = None
 
     @property
     def is_connected(self) -> bool:
-        return self._link.is_open or self._subscriber is not None
+        return self._caller.has_links or self._subscriber is not None
 
     async def connect(self) -> None:
         """Drops the replies that the last user has not read. The next call connects."""
@@ -38,7 +41,8 @@ class AsyncOnceConnection(OnceConnection):
         subscriber, self._subscriber = self._subscriber, None
         if subscriber is not None:
             await subscriber.close()
-        await self._link.close(self._close_sessions)
+        for link in self._caller.close():
+            await link.flush()
 
     async def send_command(self, *arguments: Any, **_: Any) -> None:
         await self.send_packed_command(self.pack_command(*arguments))
@@ -49,16 +53,15 @@ class AsyncOnceConnection(OnceConnection):
                 if failure := (await self._present_subscriber().submit(commands[0])).failure:
                     raise failure
             else:
-                call = self._begin(commands, is_linked=self._link.is_open)
-                self._replies += await execute(call, self._state, self._link)
+                self._begin_call()
+                self._add_replies(commands, await run_call(self._caller, commands))
         except ClerkError as error:
             raise for_redis_py(error) from None
 
-    def _present_subscriber(self) -> SubscriberTask:
+    def _present_subscriber(self) -> AsyncSubscriber:
         if self._subscriber is None or self._subscriber.is_closed:
-            self._subscriptions = self._state.new_subscriber()
-            link = AsyncRedisPyLink(self._link_class, self._options)
-            self._subscriber = SubscriberTask(self._subscriptions, link)
+            core = self._new_subscriptions()
+            self._subscriber = AsyncSubscriber(core, self.dialer, self.route.cluster)
         return self._subscriber
 
     async def can_read(self, *_: Any, **__: Any) -> bool:
@@ -75,7 +78,7 @@ class AsyncOnceConnection(OnceConnection):
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
             self._add_received(await subscriber.take(None if timeout == math.inf else timeout))
-            if subscriber.is_closed and subscriber is self._subscriber:  # its task has failed
+            if subscriber.is_closed and subscriber is self._subscriber:  # after a fork
                 await self.disconnect()
             if not self._replies and not subscriber.is_closed:
                 return None

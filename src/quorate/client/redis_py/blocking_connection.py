@@ -8,14 +8,16 @@ from collections.abc import Callable
 from typing import Any
 
 from quorate.client.core.errors import ClerkError, NotExecutedError
-from quorate.client.core.pipelines.blocking_commands import blocking_command
-from quorate.client.core.pipelines.steps import Steps, Words
-from quorate.client.drivers.blocking import SubscriberThread, execute, put_back
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import Steps, Words
+from quorate.client.core.pipelines.waiting import blocking_command
+from quorate.client.drivers.blocking import BlockingDriver, leave_call, run_call
 from quorate.client.drivers.doorbell import Doorbell
-from quorate.client.drivers.notices import note_cancelled_pop
+from quorate.client.drivers.notices import log
+from quorate.client.drivers.subscribers import SubscriberThread
 from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.errors import for_redis_py
-from quorate.client.redis_py.links import BlockingRedisPyLink
+from quorate.runtime.clock import monotonic_us
 
 STALLED_S = 10.0
 """After a subscriber's thread has stood still for this long, `subscribe` returns unconfirmed."""
@@ -42,12 +44,11 @@ class _CallThread:
         return not is_gone and self._ended.wait(timeout_s)
 
 
-class BlockingOnceConnection(OnceConnection):
+class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
     """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
 
     def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
-        self._link = BlockingRedisPyLink(self._link_class, self._options)
+        super().__init__(BlockingDriver, None, **options)
         self._subscriber: SubscriberThread | None = None
         self._is_in_use = False
         self._bell: Doorbell | None = None
@@ -55,7 +56,7 @@ class BlockingOnceConnection(OnceConnection):
 
     @property
     def is_connected(self) -> bool:
-        return self._link.is_open or self._subscriber is not None
+        return self._caller.has_links or self._subscriber is not None
 
     @property
     def _sock(self) -> socket.socket | None:
@@ -76,14 +77,13 @@ class BlockingOnceConnection(OnceConnection):
     def disconnect(self, *_: Any, **__: Any) -> None:
         self._is_in_use = False
         self._note_disconnect()
-        self._link.close(self._close_sessions)
         subscriber, self._subscriber = self._subscriber, None
         if subscriber is not None:
             subscriber.close()
         waiting, self._waiting = self._waiting, None
         if waiting is not None and waiting.wait():
             self._put_back_unread()
-            self._link.close()  # the thread may have opened another
+        self._caller.close()
         bell, self._bell = self._bell, None
         if bell is not None:
             bell.close()
@@ -104,11 +104,12 @@ class BlockingOnceConnection(OnceConnection):
                 if failure := self._present_subscriber().submit(commands[0], STALLED_S).failure:
                     raise failure
                 return
-            call = self._begin(commands, is_linked=self._link.is_open)
+            self._begin_call()
+            call = self._state.call(commands, monotonic_us())
             if self._bell is not None and len(commands) == 1 and blocking_command(commands[0]):
                 self._wait_in_thread(call, self._bell)
                 return
-            self._replies += execute(call, self._state, self._link)
+            self._add_replies(commands, run_call(self._caller, call))
         except ClerkError as error:
             raise for_redis_py(error) from None
         if self._bell is not None:
@@ -116,9 +117,8 @@ class BlockingOnceConnection(OnceConnection):
 
     def _present_subscriber(self) -> SubscriberThread:
         if self._subscriber is None or self._subscriber.is_closed:
-            self._subscriptions = self._state.new_subscriber()
-            link = BlockingRedisPyLink(self._link_class, self._options)
-            self._subscriber = SubscriberThread(self._subscriptions, link, self._doorbell())
+            core, bell = self._new_subscriptions(), self._doorbell()
+            self._subscriber = SubscriberThread(core, self.dialer, self.route.cluster, bell)
         return self._subscriber
 
     def _subscribe_again(self) -> None:
@@ -134,7 +134,7 @@ class BlockingOnceConnection(OnceConnection):
     def _wait_in_thread(self, call: Steps[list[Any]], bell: Doorbell) -> None:
         def wait() -> None:
             try:
-                self._replies += execute(call, self._state, self._link)
+                self._replies += run_call(self._caller, call)
             except Exception as error:  # noqa: BLE001 - raised where the reply is read
                 self._replies.append(error)
             bell.ring()
@@ -153,9 +153,9 @@ class BlockingOnceConnection(OnceConnection):
     def _put_back_unread(self) -> None:
         reply = self._replies.pop() if self._replies else None
         if isinstance(reply, ClerkError) and not isinstance(reply, NotExecutedError):
-            note_cancelled_pop(reply)
+            log.warning("a cancelled pop has an unknown outcome: %s", reply)
         elif reply is not None and not isinstance(reply, Exception):
-            put_back(self._state, self._link)
+            leave_call(self._caller)
 
     # ------------------------------------------------------------------ reading
 

@@ -1,34 +1,43 @@
 """What the blocking and the asynchronous connection have in common: everything but the I/O."""
 
-import os
 import random
+import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, Generic
 
 import redis
 
-from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.errors import ClerkError
+from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import (
     SUBSCRIPTION_COMMANDS,
     MessageGap,
-    SubscriberState,
+    SubscriberCore,
 )
+from quorate.client.core.pipelines.waiting import slice_for
+from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.notices import log
-from quorate.client.redis_py.errors import for_redis_py
+from quorate.client.redis_py.dialer import RedisPyDialer, login_of
+from quorate.client.redis_py.errors import for_redis_py, parse_error
 from quorate.client.redis_py.pools import cluster_of
+from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
-from quorate.wire.resp_client import encode_commands
 
-_LINK_OPTIONS: dict[str, Any] = {
-    "decode_responses": False,
-    "health_check_interval": 0,
-    "retry": None,
-    "retry_on_timeout": False,
-}
+MIN_PAUSE_US = 5_000
+MAX_PAUSE_US = 250_000
+"""The bounds of the pause between two attempts to connect."""
+
+_DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func")
+"""Connections share links only if their options with these prefixes are equal."""
+_shared_links: weakref.WeakValueDictionary[object, SharedLinks[Any]] = weakref.WeakValueDictionary()
 
 
 class _NoRetry:
@@ -38,11 +47,18 @@ class _NoRetry:
         return do()
 
 
-class OnceConnection:
+_NO_RETRY = _NoRetry()
+_DriverClass = Callable[[Callable[[], CommandLink], Dialer, KnownCluster], LinkDriver]
+
+
+class OnceConnection(Generic[LinkDriver]):
     """A connection as pools and clients of redis-py use it.
 
     Attributes that it lacks, such as `db` and `encoder`, are those of a connection with the same
     options that never connects. They differ between the releases of redis-py.
+
+    Args:
+        scope: only connections with an equal one share links.
 
     Attributes:
         gaps: how often its subscriptions may have missed messages, up to the last one read.
@@ -52,6 +68,9 @@ class OnceConnection:
 
     def __init__(
         self,
+        driver_class: _DriverClass[LinkDriver],
+        scope: object,
+        /,
         *,
         link_class: type[Any],
         link_timeout: float,
@@ -60,25 +79,26 @@ class OnceConnection:
         **options: Any,
     ) -> None:
         self.gaps = 0
-        self._unconnected = link_class(**options)
-        self._link_class = link_class
-        self._options = options | _LINK_OPTIONS
-        timeout_s = min(options.get("socket_timeout") or link_timeout, link_timeout)
-        self._options["socket_timeout"] = timeout_s
-        self._options.pop("retry_on_error", None)
-        # Parsers other than hiredis take `LOADING` from a script for a failure of the link.
-        self._options.pop("parser_class", None)
+        self._unconnected = plain = link_class(**options)
+        for name in ("host", "port", "db", "pid", "should_reconnect"):  # asked for in each call
+            if hasattr(plain, name) and not hasattr(type(self), name):
+                setattr(self, name, getattr(plain, name))
         self._was_disconnected = False
         self._replies: deque[Any] = deque()
-        self._subscriptions: SubscriberState | None = None
+        self._subscriptions: SubscriberCore | None = None
         self._has_lost_subscriptions = False
-        self._cluster = cluster_of(options)
-        self._state = ClientState(
-            self._cluster,
-            None if retry_timeout is None else int(float(retry_timeout) * 1e6),
-            random.SystemRandom(),
-            cluster_pin,
-            reply_timeout_us=int(timeout_s * 1e6),
+        timeout_s = min(options.get("socket_timeout") or link_timeout, link_timeout)
+        settings = _settings_for(timeout_s, options.get("socket_connect_timeout") or timeout_s)
+        self.route = Route(cluster_of(options), cluster_pin, settings, _profile_of(plain))
+        self.dialer = RedisPyDialer(link_class, options, settings.connect_timeout_us)
+        timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
+        self._state = ClientState(self.route.profile, timeout_us, slice_us=slice_for(settings))
+        # The pin stands for the pool, unless a program has copied its options into another.
+        dialed_with = repr([each for each in options.items() if each[0].startswith(_DIALED_WITH)])
+        key = (cluster_pin, self.route.cluster, link_class, dialed_with, scope)
+        links = SharedLinks(partial(_new_link, driver_class, self.route, self.dialer))
+        self._caller: RedisCaller[LinkDriver] = RedisCaller(
+            self._state, _shared_links.setdefault(key, links)
         )
 
     def __getattr__(self, name: str) -> Any:
@@ -86,7 +106,7 @@ class OnceConnection:
 
     @property
     def retry(self) -> _NoRetry:
-        return _NoRetry()
+        return _NO_RETRY
 
     @retry.setter
     def retry(self, _: object) -> None:
@@ -106,23 +126,24 @@ class OnceConnection:
 
     # ------------------------------------------------------------------ calls
 
-    def _begin(self, commands: list[Words], *, is_linked: bool) -> Steps[list[Any]]:
-        # Not by `os.register_at_fork`: a server such as uWSGI forks without Python's hooks.
-        self._cluster.enter_process(os.getpid())
+    def _begin_call(self) -> None:
         # Not in `disconnect`, which another thread may call in the middle of a transaction.
         if self._was_disconnected:
             self._was_disconnected = False
             self._replies.clear()
             self._state.drop_queue()
-        return self._state.call(commands, monotonic_us(), is_linked=is_linked)
 
-    def _close_sessions(self) -> bytes:
-        """Returns the requests that end the idle sessions of this process, which may exit next."""
-        return encode_commands(self._cluster.close_sessions(monotonic_us(), self._state.user))
+    def _add_replies(self, commands: list[Words], replies: list[Any]) -> None:
+        if type(last := replies[-1] if replies else None) is list and commands[-1] == [b"EXEC"]:
+            # It may hold the replies to commands on the node, which were sent by themselves.
+            last[:] = [
+                parse_error(str(each)) if type(each) is ErrorReply else each for each in last
+            ]
+        self._replies += replies
 
     def _note_disconnect(self) -> None:
         self._was_disconnected = True
-        self._state.cancel(monotonic_us())
+        self._caller.cancel(monotonic_us())
         if self._subscriptions is not None:
             self._subscriptions, self._has_lost_subscriptions = None, True
 
@@ -130,6 +151,8 @@ class OnceConnection:
         if not self._replies:
             raise redis.ConnectionError("no reply is due, or the connection was closed")
         reply = self._replies.popleft()
+        if type(reply) is ErrorReply:
+            raise parse_error(str(reply))
         if isinstance(reply, Exception):
             raise for_redis_py(reply) if isinstance(reply, ClerkError) else reply
         encoder = self._unconnected.encoder
@@ -138,6 +161,12 @@ class OnceConnection:
         return _decoded(reply, encoder.decode)
 
     # ------------------------------------------------------------------ subscriptions
+
+    def _new_subscriptions(self) -> SubscriberCore:
+        sender = self._state.sender
+        route = self.route._replace(profile=sender.profile)
+        self._subscriptions = SubscriberCore(route, random.SystemRandom(), sender.timeout_us)
+        return self._subscriptions
 
     def _is_for_subscriber(self, commands: list[Words]) -> bool:
         if len(commands) != 1:
@@ -177,6 +206,40 @@ class OnceConnection:
         return getattr(self._parser, "pubsub_push_handler_func", None) or getattr(
             self._parser, "push_handler_func", None
         )
+
+
+def _settings_for(reply_timeout_s: float, connect_timeout_s: float) -> ClerkSettings:
+    return ClerkSettings(
+        reply_timeout_us=int(reply_timeout_s * 1e6),
+        connect_timeout_us=int(connect_timeout_s * 1e6),
+        backoff_min_us=MIN_PAUSE_US,
+        backoff_max_us=MAX_PAUSE_US,
+    )
+
+
+def _profile_of(plain: Any) -> Profile:
+    """Returns the state in which a connection of redis-py begins."""
+    if plain.redis_connect_func is not None:  # it replaces redis-py's greeting
+        return Profile()
+    credentials = [plain.username, plain.password or ""] if plain.username else [plain.password]
+    if (driver := getattr(plain, "driver_info", None)) is not None:
+        library = driver.formatted_name, driver.lib_version
+    else:
+        library = getattr(plain, "lib_name", ""), getattr(plain, "lib_version", "")
+    return Profile(
+        login_of(plain, *credentials) if any(credentials) else (),
+        int(plain.db or 0),
+        int(plain.protocol or 2),
+        bytes(plain.encoder.encode(plain.client_name or "")),
+        tuple(str(each or "").encode() for each in library),
+    )
+
+
+def _new_link(
+    driver_class: _DriverClass[LinkDriver], route: Route, dialer: Dialer, profile: Profile
+) -> LinkDriver:
+    new_core = partial(CommandLink, route._replace(profile=profile), random.SystemRandom())
+    return driver_class(new_core, dialer, route.cluster)
 
 
 def _decoded(reply: Any, decode: Callable[[Any], Any]) -> Any:

@@ -1,8 +1,9 @@
 """Exceptions that programs can catch by the names of either redis-py or Quorate."""
 
+from collections.abc import Callable
+
 import redis
 
-from quorate.client.connection.access import tls_problem
 from quorate.client.core import errors
 
 
@@ -27,7 +28,6 @@ class RedisWrongClusterError(errors.WrongClusterError, redis.ConnectionError):
 
 
 _CLASSES: dict[type[errors.ClerkError], type[Exception]] = {
-    errors.CommandError: redis.ResponseError,
     errors.NotExecutedError: RedisNotExecutedError,
     errors.OutcomeUnknownError: RedisOutcomeUnknownError,
     errors.SessionExpiredError: RedisSessionExpiredError,
@@ -36,11 +36,14 @@ _CLASSES: dict[type[errors.ClerkError], type[Exception]] = {
 }
 
 
+parse_error: Callable[[str], Exception] = redis.connection.DefaultParser.parse_error
+
+
 def for_redis_py(error: errors.ClerkError) -> Exception:
+    """A refused login, setting or certificate becomes redis-py's own exception."""
+    if error.reply is not None:
+        return parse_error(str(error.reply))
+    if isinstance(error, errors.TlsError):
+        server, _, problem = str(error).partition(": ")
+        return redis.ConnectionError(problem.replace("the node", server, 1))
     return _CLASSES[type(error)](str(error))
-
-
-def is_refusal(error: Exception) -> bool:
-    """Whether a link has failed because of its login, a certificate or a setting."""
-    is_login_or_setting = isinstance(error, redis.AuthenticationError | redis.ResponseError)
-    return is_login_or_setting or bool(tls_problem(error.__context__))

@@ -9,8 +9,8 @@ from typing import Any, ClassVar, Self, cast
 
 import redis.asyncio
 
-from quorate.client.core.cluster_pin import ClusterPin
-from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster
 from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS

@@ -89,6 +89,10 @@ class SentBytes:
         """Counts bytes that are to be sent."""
         self._sent += size
 
+    def note_reply(self) -> None:
+        """Keeps the bytes so far from counting as later progress, without asking the system."""
+        self._acknowledged = self._sent
+
     def have_moved(self, *, waiting: int) -> bool:
         """Returns whether more bytes have been acknowledged since the last call.
 

@@ -1,4 +1,4 @@
-"""A blocking connection to a Redis server or a node."""
+"""A blocking connection to a Redis server."""
 
 from typing import Any
 
@@ -37,8 +37,7 @@ def reason_of(error: OSError) -> str:
 class ImportConnection(BlockingConnection):
     """Connects and logs in. All methods raise `OSError`, which leaves the connection unusable.
 
-    `timeout_s` is the longest silence of the server. An error reply is a `ReplyError`, as the core
-    of `quorate.Redis` expects it.
+    `timeout_s` is the longest silence of the server. An error reply is a `ReplyError`.
     """
 
     def __init__(self, address: str, access: Access, timeout_s: float) -> None:

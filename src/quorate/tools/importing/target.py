@@ -2,30 +2,34 @@
 
 import random
 import sys
-import time
-from collections.abc import Callable, Generator, Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from quorate.client.connection.access import Access
-from quorate.client.core.cluster_pin import ClusterPin
-from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError
-from quorate.client.core.pipelines.failover import Failover, NoRouteError
-from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.route import KnownCluster, Profile, Route
+from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.replies import FastParser
+from quorate.client.core.pipelines.requests import NoRouteError, Repeat, Steps, Words
 from quorate.client.core.pipelines.runs import next_run
 from quorate.client.core.pipelines.sender import Sender
-from quorate.client.core.pipelines.steps import Exchange, OpenLink, Pause, StepResult, Steps, Words
+from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.dialer import Dialer
 from quorate.kv.data.keyspace import DATABASES
+from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
-from quorate.tools.importing.connection import ImportConnection, is_refusal, reason_of
+from quorate.tools.importing.connection import ReplyError
 from quorate.tools.importing.reports import ImportFailedError
 
 FIRST_CONTACT_US = 5_000_000
 MAX_OUTAGE_US = 60_000_000
 """The longest outage of the whole cluster that the import survives after its first contact."""
-REPLY_TIMEOUT_S = 15.0
-
-_PendingCall = Generator[None, None, list[Any]]
-"""Yields whenever it has sent something, and returns the replies."""
+_SETTINGS = ClerkSettings(connect_timeout_us=5_000_000, reply_timeout_us=15_000_000)
 
 
 class ClusterLostError(ImportFailedError):
@@ -40,43 +44,35 @@ class Target:
         """Whether the cluster may have changed."""
         self.has_streams = False
         """Whether its feature level has streams; known after `connect`."""
-        self._access = access
-        self._cluster = KnownCluster(tuple(servers))
-        self._pin = ClusterPin(follows=False)
-        self._connection: ImportConnection | None = None
-        self._under_way: _PendingCall | None = None
-        self._reset_failover(FIRST_CONTACT_US)
-
-    def _reset_failover(self, timeout_us: int) -> None:
-        rng = random.Random()
-        self._failover = Failover(self._cluster, timeout_us, rng, self._pin)
-        self._sender = Sender(self._cluster, self._failover, rng)
-        self._database = 0
+        self._cluster = cluster = KnownCluster(tuple(servers))
+        cluster.outages.notices = deque(maxlen=0)  # the import has its own reports
+        route = Route(cluster, ClusterPin(follows=False), _SETTINGS, Profile(access.login))
+        dialer = Dialer(access.tls, _SETTINGS.connect_timeout_us, partial(FastParser, ReplyError))
+        self._link = BlockingDriver(partial(CommandLink, route, random.Random()), dialer, cluster)
+        self._sender = Sender(route.profile, FIRST_CONTACT_US)
+        self._under_way: tuple[Steps[list[Any]], DriverCall] | None = None
 
     def connect(self) -> None:
         """Finds a node, with a short timeout because the addresses may be wrong."""
         self.read(0, [[b"PING"]])
-        self._reset_failover(MAX_OUTAGE_US)
+        self._sender.timeout_us = MAX_OUTAGE_US
         (reply,) = self.read(0, [[b"XLEN", b""]])
         self.has_streams = "unknown command" not in str(reply)
 
     def close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        self.abandon()
+        self._link.post(CommandLink.release)
 
     def finish(self) -> None:
         """Ends the session, if there is a connection, and closes that."""
-        if self._connection is not None and self._under_way is None:
-            self._connection.close_after(self._cluster.close_sessions(monotonic_us()))
-        self.close()
+        self.abandon()
+        self._link.post(CommandLink.close)
 
     def abandon(self) -> None:
         """Cancels a call that was interrupted. The next write fences it in the session."""
-        if self._under_way is not None:
-            self._under_way.close()
-            self._under_way = None
-        self.close()
+        under_way, self._under_way = self._under_way, None
+        if under_way is not None:
+            self._link.abandon(under_way[1])
 
     def ask(self, database: int, *arguments: bytes) -> Any:  # noqa: ANN401 - a reply
         """Returns the reply to a read that has no reason to fail."""
@@ -99,14 +95,16 @@ class Target:
 
     def time_ms(self) -> int:
         """Returns the time by the clocks of the nodes."""
-        return _as_ms(self.ask(self._database, b"TIME"))
+        return _as_ms(self.ask(self._sender.profile.database, b"TIME"))
 
     def date_ms(self) -> int | None:
         """Returns the date by which keys expire; None if the user may not run scripts.
 
         The status of a node has it too, but needs an operator's permissions.
         """
-        (reply,) = self.read(self._database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]])
+        (reply,) = self.read(
+            self._sender.profile.database, [[b"EVAL_RO", b"return redis.call('TIME')", b"0"]]
+        )
         return None if isinstance(reply, Exception) else _as_ms(reply)
 
     def read(self, database: int, commands: list[Words]) -> list[Any]:
@@ -125,71 +123,50 @@ class Target:
 
     def _begin(self, steps: Steps[list[Any]]) -> None:
         assert self._under_way is None
-        self._failover.begin(monotonic_us(), is_linked=self._connection is not None)
-        self._sender.begin()
-        call = self._drive(steps)
-        next(call)
-        self._under_way = call
+        self._sender.begin(monotonic_us())
+        call = DriverCall(next(steps))
+        self._under_way = steps, call
+        self._link.submit(call)
+        self._link.wait_until_sent()
 
     def await_replies(self) -> list[Any]:
-        call, self._under_way = self._under_way, None
-        assert call is not None
-        self._failover.begin(monotonic_us(), is_linked=True)  # the caller's work is not an outage
+        assert self._under_way is not None
+        steps, first = self._under_way
+        first.request.progress_at = monotonic_us()  # the caller's work is not an outage
         try:
+            self._link.wait_until(lambda: first.outcome)
+            assert first.outcome is not None
+            result = first.outcome.result
             while True:
-                next(call)
+                self._under_way = _, call = steps, DriverCall(steps.send(result))
+                result = self._link.complete(call)
         except StopIteration as end:
-            replies: list[Any] = end.value
-            return replies
-
-    def _steps(self, database: int, commands: list[Words], *, is_write: bool) -> Steps[list[Any]]:
-        assert commands
-        if database != self._database:
-            select = [b"SELECT", b"%d" % database]
-            (reply,) = yield from self._sender.read([select])
-            if isinstance(reply, Exception):
-                raise ClusterLostError(f"the cluster refuses SELECT: {reply}")
-            self._failover.settings["select"], self._database = select, database
-        send = self._sender.write if is_write else self._sender.read
-        replies: list[Any] = []
-        while len(replies) < len(commands):
-            replies += yield from send(next_run(commands, len(replies)))
-        return replies
-
-    def _drive(self, steps: Steps[list[Any]]) -> _PendingCall:
-        try:
-            step = next(steps)
-            while True:
-                result = StepResult()
-                try:
-                    match step:
-                        case OpenLink(address):
-                            self.close()
-                            self._connection = ImportConnection(
-                                address, self._access, REPLY_TIMEOUT_S
-                            )
-                        case Exchange(commands):
-                            assert self._connection is not None
-                            result.is_sent = True
-                            self._connection.send(commands)
-                            yield
-                            result.replies = self._connection.replies(len(commands))
-                        case Pause(duration_us):
-                            time.sleep(duration_us / 1e6)
-                except OSError as error:
-                    result.failure = ConnectionError(reason_of(error))
-                    result.is_refusal = is_refusal(error)
-                result.now = monotonic_us()
-                step = steps.send(result)
-        except StopIteration as end:
-            replies: list[Any] = end.value
-            return replies
-        except (NoRouteError, OutcomeUnknownError, ReplyLostError) as error:
-            self.close()
+            self._under_way = None
+            return [
+                ReplyError(str(each)) if type(each) is ErrorReply else each for each in end.value
+            ]
+        except (NoRouteError, OutcomeUnknownError) as error:
             servers = ",".join(self._cluster.given)
             raise ClusterLostError(f"cannot use the cluster at {servers}: {error}") from None
         finally:
-            steps.close()  # returns the session
+            self.abandon()
+
+    def _steps(self, database: int, commands: list[Words], *, is_write: bool) -> Steps[list[Any]]:
+        assert commands
+        sender = self._sender
+        if database != sender.profile.database:
+            select = sender.request([[b"SELECT", b"%d" % database]], Repeat.FREELY)
+            select.next_profile = sender.profile._replace(database=database)
+            (reply,) = yield from sender.send(select)
+            if isinstance(reply, ErrorReply):
+                raise ClusterLostError(f"the cluster refuses SELECT: {reply}")
+            sender.profile = select.next_profile
+        repeat = Repeat.IN_SESSION if is_write else Repeat.FREELY
+        replies: list[Any] = []
+        while len(replies) < len(commands):
+            run = next_run(commands, len(replies))
+            replies += yield from sender.send(sender.request(run, repeat))
+        return replies
 
 
 def check_fatal(reply: object) -> None:

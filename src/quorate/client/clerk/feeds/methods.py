@@ -18,7 +18,7 @@ from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
 from quorate.client.clerk.feeds.mirrors import DEFAULT_MAX_AGE_S, AsyncMirror, Mirror, load_mirror
 from quorate.client.clerk.feeds.runners import AsyncRunner, BlockingRunner
 from quorate.client.clerk.transactions import AsyncTransaction, Transaction
-from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver, BlockingWaitingDriver
+from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits
 from quorate.client.core.feeds.changes import Position, as_position
 from quorate.client.core.feeds.commands import encode_prefix
 from quorate.client.core.feeds.consumer import Consumer
@@ -31,7 +31,7 @@ Result = TypeVar("Result")
 class FeedMethods:
     """A base of `Clerk`. In each method, `timeout` limits how long no node may serve it."""
 
-    _waiting: BlockingWaitingDriver
+    _waiting: BlockingWaits
 
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
@@ -110,7 +110,7 @@ class FeedMethods:
 class AsyncFeedMethods:
     """A base of `AsyncClerk`, with the methods of `FeedMethods`."""
 
-    _waiting: AsyncWaitingDriver
+    _waiting: AsyncWaits
 
     async def transaction(
         self,

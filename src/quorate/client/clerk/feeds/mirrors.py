@@ -24,8 +24,8 @@ from quorate.client.core.feeds.commands import FeedRange, Plan
 from quorate.client.core.feeds.listing import Listing
 from quorate.client.core.feeds.mirror import MirrorState
 from quorate.client.core.feeds.reader import MAX_WAIT_S
-from quorate.client.drivers.blocking import STOP_TIMEOUT_S
 from quorate.client.drivers.notices import log
+from quorate.client.drivers.subscribers import STOP_TIMEOUT_S
 from quorate.runtime.clock import monotonic_us
 
 DEFAULT_MAX_AGE_S = 30.0

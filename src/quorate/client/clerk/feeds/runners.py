@@ -7,16 +7,15 @@ calls of its Clerk, and closing it ends whatever it is waiting for.
 from collections.abc import Callable
 from typing import Generic, Self, TypeVar
 
-from quorate.client.clerk.cancel_scope import CancelScope
-from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver, BlockingWaitingDriver
+from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits, CancelScope
 from quorate.client.core.clerk.arguments import encode_wait
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.feeds.commands import Plan
 from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
-Driver = TypeVar("Driver", BlockingWaitingDriver, AsyncWaitingDriver)
+Driver = TypeVar("Driver", BlockingWaits, AsyncWaits)
 
 
 class _Runner(Generic[Driver]):
@@ -38,7 +37,7 @@ class _Runner(Generic[Driver]):
         self._scope.cancel()
 
 
-class BlockingRunner(_Runner[BlockingWaitingDriver]):
+class BlockingRunner(_Runner[BlockingWaits]):
     def run(self, plan: Plan[Result]) -> Result:
         try:
             operation = next(plan)
@@ -56,7 +55,7 @@ class BlockingRunner(_Runner[BlockingWaitingDriver]):
             plan.close()
 
 
-class AsyncRunner(_Runner[AsyncWaitingDriver]):
+class AsyncRunner(_Runner[AsyncWaits]):
     async def run(self, plan: Plan[Result]) -> Result:
         try:
             operation = next(plan)

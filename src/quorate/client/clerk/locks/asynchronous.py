@@ -8,14 +8,15 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 
-from quorate.client.clerk.async_driver import AsyncDriver
 from quorate.client.clerk.locks.driver import KeeperDriver
 from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, noting_failed_release
 from quorate.client.clerk.subscriptions import AsyncSubscription
-from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.clerk.waiting import AsyncWaits
+from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.coordination.contender import LockTerms, with_value
 from quorate.client.core.coordination.scripts import ElectedLeader, leader_channel, read_leader
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
+from quorate.client.drivers.asynchronous import AsyncDriver
 from quorate.runtime.clock import monotonic_us
 
 
@@ -109,8 +110,8 @@ class AsyncElection:
         self,
         terms: LockTerms,
         keeper: KeeperDriver,
-        driver: AsyncDriver,
-        waiting: AsyncWaitingDriver,
+        driver: AsyncDriver[ClerkCore],
+        waiting: AsyncWaits,
     ) -> None:
         self._terms = terms
         self._keeper = keeper

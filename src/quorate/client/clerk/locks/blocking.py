@@ -5,14 +5,15 @@ import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from quorate.client.clerk.blocking_driver import BlockingDriver
 from quorate.client.clerk.locks.held import BaseHeldLock, BaseLock, noting_failed_release
 from quorate.client.clerk.locks.thread import KeeperThread
 from quorate.client.clerk.subscriptions import Subscription
-from quorate.client.clerk.waiting_drivers import BlockingWaitingDriver
-from quorate.client.core.clerk.deadlines import deadline_after, seconds_until
+from quorate.client.clerk.waiting import BlockingWaits
+from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.coordination.contender import LockTerms, with_value
 from quorate.client.core.coordination.scripts import ElectedLeader, leader_channel, read_leader
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
+from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.notices import log
 from quorate.runtime.clock import monotonic_us
 
@@ -121,8 +122,8 @@ class Election:
         self,
         terms: LockTerms,
         keeper: KeeperThread,
-        driver: BlockingDriver,
-        waiting: BlockingWaitingDriver,
+        driver: BlockingDriver[ClerkCore],
+        waiting: BlockingWaits,
     ) -> None:
         self._terms = terms
         self._keeper = keeper

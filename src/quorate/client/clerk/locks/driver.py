@@ -7,20 +7,19 @@ are its own, so that a renewal never waits behind another call of the program.
 import asyncio
 import contextlib
 import os
+import random
 import re
 import socket
 from collections.abc import Callable, Coroutine
-from functools import cached_property
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from quorate.client.clerk.async_driver import AsyncDriver
 from quorate.client.clerk.locks.clock import lease_time_us
 from quorate.client.clerk.subscriptions import AsyncSubscription
-from quorate.client.clerk.waiting_drivers import AsyncWaitingDriver
-from quorate.client.connection.access import Access
-from quorate.client.core.clerk.deadlines import seconds_until
+from quorate.client.clerk.waiting import AsyncWaits
+from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.waiting import ChannelMessage
 from quorate.client.core.coordination.contender import Contender
 from quorate.client.core.coordination.keeper import (
@@ -30,9 +29,11 @@ from quorate.client.core.coordination.keeper import (
     LockCall,
     LockEvent,
 )
+from quorate.client.core.engine.deadlines import seconds_until
+from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import ClerkError
-from quorate.client.core.server_list import joined
-from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.dialer import Dialer
 
 MAX_REPLY_TIMEOUT_US = 2_000_000
 """A silent node is left sooner than by other calls, while there is time to renew at another."""
@@ -43,14 +44,17 @@ CLOSE_PATIENCE_S = 2.0
 class KeeperDriver:
     """Does the I/O for the keeper. It connects at the first `acquire`."""
 
-    def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
+    def __init__(self, route: Route, dialer: Dialer) -> None:
         settings = msgspec.structs.replace(
-            settings,
+            route.settings,
             max_calls=2 * MAX_CONTENDERS,  # lost locks count no more, but may still have a call
-            reply_timeout_us=min(settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
+            reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
-        self._calls = AsyncDriver(servers, access, settings)
-        self._arguments = servers, access, settings
+        self._route, self._dialer = route._replace(settings=settings), dialer
+        new_core = partial(ClerkCore, self._route, random.SystemRandom())
+        self._calls = AsyncDriver(new_core, dialer, route.cluster)
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._is_closed = False
         self._listening: asyncio.Task[None] | None = None
         self._listening_at: str | None = None  # the node that it has tried first
         self._listeners: dict[Contender, Callable[[LockEvent], None]] = {}
@@ -59,22 +63,26 @@ class KeeperDriver:
         self._timer_at = 0
         self._has_answer = asyncio.Event()
 
-    @cached_property
-    def _keeper(self) -> LeaseKeeper:
-        """Is made at the first use: processes that were forked before that need different ids."""
-        return LeaseKeeper(_new_client_id())
+    def _enter_loop(self) -> None:
+        """Begins anew in each event loop: tasks, and so leases, end with their loop or process."""
+        if (loop := self._calls.running_loop()) is not self._loop:
+            self._loop, self._keeper = loop, LeaseKeeper(_new_client_id())
+            self._listening = self._timer = None
+            self._listeners, self._tasks, self._has_answer = {}, set(), asyncio.Event()
+            if self._is_closed:
+                self._keeper.close(lease_time_us())
 
     def acquire(
         self, contender: Contender, timeout_us: int | None, listener: Callable[[LockEvent], None]
     ) -> None:
         """Begins to wait. `listener` gets the contender's events, and must not block."""
-        self._calls.running_loop()
+        self._enter_loop()
         self._listeners[contender] = listener
         self._keeper.acquire(contender, lease_time_us(), timeout_us)
         self._turn()
 
     def release(self, contender: Contender) -> None:
-        self._calls.running_loop()
+        self._enter_loop()
         self._keeper.release(contender, lease_time_us())
         self._turn()
         if contender.report_at is None:
@@ -82,7 +90,8 @@ class KeeperDriver:
 
     async def close(self) -> None:
         """Leaves all locks and queues, as far as the cluster answers, and disconnects."""
-        self._calls.running_loop()
+        self._enter_loop()
+        self._is_closed = True
         self._keeper.close(lease_time_us())
         self._turn()
         try:
@@ -154,10 +163,7 @@ class KeeperDriver:
         self._turn()
 
     async def _listen(self, first_server: str | None) -> None:
-        servers, access, settings = self._arguments
-        if first_server is not None:
-            servers = joined((first_server,), servers)
-        waiting = AsyncWaitingDriver(self._calls, servers, access, settings)
+        waiting = AsyncWaits(self._calls, self._route._replace(first=first_server), self._dialer)
         command = [b"SUBSCRIBE", self._keeper.channel]
         try:
             subscriber = await waiting.subscribe([command], None)

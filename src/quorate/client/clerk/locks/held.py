@@ -8,7 +8,6 @@ from collections.abc import Callable, Hashable, Iterator
 from typing import Generic, TypeVar
 
 from quorate.client.clerk.locks.clock import lease_time_us
-from quorate.client.core.clerk.deadlines import deadline_after
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.coordination.contender import Contender, LockTerms
 from quorate.client.core.coordination.keeper import (
@@ -21,6 +20,7 @@ from quorate.client.core.coordination.keeper import (
     Released,
 )
 from quorate.client.core.coordination.scripts import requirement
+from quorate.client.core.engine.deadlines import deadline_after
 from quorate.client.core.errors import ClerkError, LockLostError
 from quorate.client.drivers.notices import log
 

@@ -8,11 +8,11 @@ import weakref
 from collections.abc import Callable
 
 from quorate.client.clerk.locks.driver import KeeperDriver
-from quorate.client.connection.access import Access
 from quorate.client.core.coordination.contender import Contender
 from quorate.client.core.coordination.keeper import CLOSED, LockEvent
+from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import NotExecutedError
-from quorate.client.core.settings import ClerkSettings
+from quorate.client.drivers.dialer import Dialer
 
 
 class KeeperThread:
@@ -21,8 +21,8 @@ class KeeperThread:
     It is closed when the program exits, or when neither the Clerk nor a lock refers to it.
     """
 
-    def __init__(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        self._arguments = servers, access, settings
+    def __init__(self, route: Route, dialer: Dialer) -> None:
+        self._arguments = route, dialer
         self._process = os.getpid()
         self._lock = threading.RLock()  # a signal handler may close the Clerk
         self._running: _RunningKeeper | None = None
@@ -32,8 +32,8 @@ class KeeperThread:
         self, contender: Contender, timeout_us: int | None, listener: Callable[[LockEvent], None]
     ) -> None:
         """Calls `KeeperDriver.acquire`; the listener is called in the keeper's thread."""
-        if os.getpid() != self._process:
-            raise RuntimeError("a Clerk belongs to the process that made it: make another here")
+        if os.getpid() != self._process:  # the thread and its locks stay with the parent
+            self._lock, self._running, self._process = threading.RLock(), None, os.getpid()
         with self._lock:
             if self._is_closed:
                 raise NotExecutedError(CLOSED)

@@ -1,17 +1,10 @@
 """The core of a Clerk: calls and replies go in, requests and outcomes come out, without any I/O.
 
-A driver owns the connections and the clock. It reports events, each with `now` (microseconds of a
-monotonic clock), then calls `take_ready()` and does what the result says. It calls `wake` when
-`deadline()` has come. Several events may be reported before one `take_ready()`.
-
-    call, abandon, close    a call begins; its caller no longer waits; no more calls
-    connected, received,
-    connection_lost         events of a connection that `ClerkReady.connect` asked for
-    progressed              more bytes have moved on a connection, in either direction
-    wake                    time has passed; report `progressed` first if bytes have moved
-
 This module tracks the calls and their deadlines. It passes requests, replies and lost connections
-on to `writes` and `connections`.
+on to `writes` and `engine.connections`. `engine.interface` describes how a driver runs it.
+
+A pop that may be executed when its call ends is not fenced, but completed and undone (`core.pops`).
+Reads wait for that as for a fence.
 """
 
 import random
@@ -20,25 +13,24 @@ from collections.abc import Sequence
 from typing import Any
 
 from quorate.client.core.backoff import Backoff
-from quorate.client.core.clerk.connections import ServerConnections, Unanswered
-from quorate.client.core.clerk.deadlines import DeadlineHeap
 from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.clerk.ready import CallOutcome, ClerkReady
 from quorate.client.core.clerk.replies import UnexpectedReplyError, integer
 from quorate.client.core.clerk.requests import (
-    Arguments,
     ClerkRequest,
-    ClusterQuery,
     Fence,
     ReadCall,
     SessionRequest,
-    Ticket,
     WriteCall,
 )
-from quorate.client.core.clerk.server_choice import ServerChoice
 from quorate.client.core.clerk.writes import FailedWrites, Writes
-from quorate.client.core.cluster_pin import ClusterPin
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.connections import ServerConnections, Unanswered
+from quorate.client.core.engine.deadlines import DeadlineHeap
+from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady, Ticket
+from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.errors import (
+    NOT_READ,
+    AuthenticationError,
     ClerkError,
     Meaning,
     NotExecutedError,
@@ -51,11 +43,11 @@ from quorate.client.core.errors import (
     meaning_of,
 )
 from quorate.client.core.outages import OutageWatch
+from quorate.client.core.pops import POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 
-_NOT_READ = ErrorReply("NOTEXECUTED", "the server has stopped reading at an earlier request")
 _MOVED = "the cluster that the transaction has read from was replaced by a restored one"
 
 
@@ -65,7 +57,7 @@ class ClerkCore:
     Args:
         servers: addresses of the cluster's nodes, as `parse_servers` returns them. The Clerk
             also connects to a leader that is not among them, and replaces them by the list that
-            the nodes themselves give.
+            the nodes themselves give. A `Route` replaces the last three arguments too.
         rng: the source of the jitter in pauses.
         settings: limits and timeouts.
         login: the `AUTH` command that each connection begins with; empty for none.
@@ -74,28 +66,35 @@ class ClerkCore:
 
     def __init__(
         self,
-        servers: Sequence[str],
+        servers: Sequence[str] | Route,
         rng: random.Random,
         settings: ClerkSettings | None = None,
         login: Arguments = (),
         outages: OutageWatch | None = None,
     ) -> None:
-        settings = settings or ClerkSettings()
+        if isinstance(servers, Route):
+            route = servers
+        else:
+            cluster, profile = KnownCluster(tuple(servers), outages=outages), Profile(login)
+            settings = settings or ClerkSettings()
+            route = Route(
+                cluster, ClusterPin(), settings, profile, follows_leader=True, races=False
+            )
+        settings = route.settings
         write_backoff = Backoff(
             minimum_us=settings.backoff_min_us, maximum_us=settings.backoff_max_us, rng=rng
         )
         self._max_calls = settings.max_calls
-        self._servers = ServerChoice(servers, rng, settings)
-        self._connections = ServerConnections(
-            self._servers, settings, login, outages or OutageWatch()
-        )
+        self._connections = ServerConnections(route, rng)
+        self._outages = route.cluster.outages
         self._writes = Writes(settings.window, write_backoff)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
+        self._background: dict[Ticket, WriteCall] = {}  # pops and put-backs without a caller
         self._deadlines = DeadlineHeap()
         self._outcomes: list[CallOutcome] = []
         self._last_ticket = 0
-        self._generation = 0  # the pin's generation to which the calls and the session belong
+        self._generation = route.pin.generation  # to which the calls and the session belong
         self._is_closed = False
         self._now = 0
 
@@ -104,8 +103,8 @@ class ClerkCore:
         return self._connections.pin
 
     @property
-    def known_servers(self) -> tuple[str, ...]:
-        return self._servers.known
+    def is_putting_back(self) -> bool:
+        return bool(self._background)
 
     @property
     def current_server(self) -> str | None:
@@ -150,28 +149,26 @@ class ClerkCore:
                 self._end_overdue_calls()
         return ticket
 
-    def abandon(self, ticket: Ticket, now: int) -> None:
-        """Ends a call whose caller no longer waits, without an outcome; does nothing if it ended.
+    def abandon(self, ticket: Ticket, now: int) -> bool:
+        """Ends a call whose caller no longer waits, without an outcome; False if it has ended.
 
         A write that was sent may still be executed, until it is fenced.
         """
         self._now = now
-        if ticket in self._calls:
-            self._stop_sending(self._remove(ticket))
+        if ticket not in self._calls:
+            return False
+        self._stop_sending(self._remove(ticket))
+        return True
 
-    def final_requests(self, others: Sequence[Arguments]) -> dict[int, list[Arguments]]:
-        """Returns the requests that end the sessions, by connection, to send just before closing.
-
-        No reply is awaited and no connection is made for them: a session also expires by itself.
-
-        Args:
-            others: the requests for the sessions of waiting calls.
-        """
-        number, session = self._connections.current_number, self._writes.session
-        requests = [*others]
-        if session is not None and self._generation == self.pin.generation:
-            requests.append((b"QUORATE.CLOSE", b"%d" % session.id))
-        return {number: requests} if number is not None and requests else {}
+    def put_back(self, operation: Operation[Any], reply: ReceivedReply, now: int) -> None:
+        """Undoes a pop whose result no caller has got."""
+        self._now = now
+        undo = undo_of(operation.arguments, reply)
+        if undo is not None:
+            self._last_ticket += 1
+            write = WriteCall(Ticket(self._last_ticket), Operation(tuple(undo), True, integer))
+            self._background[write.ticket] = write
+            self._writes.add(write)
 
     def close(self, now: int) -> None:
         """Closes the connections, and ends all calls as if their deadlines had come."""
@@ -179,15 +176,31 @@ class ClerkCore:
         self._is_closed = True
         for ticket in list(self._calls):
             self._end_unanswered(ticket, "the Clerk was closed")
-        self._connections.close()
+
+    def _disconnect(self) -> None:
+        """Ends the session without waiting or connecting for that: it also expires by itself."""
+        session = self._writes.session
+        if session is not None:
+            self._connections.send_last([(b"QUORATE.CLOSE", b"%d" % session.id)])
+        self._send_again(self._connections.reset(self._now))
 
     def _remove(self, ticket: Ticket) -> ReadCall | WriteCall:
         self._deadlines.discard(ticket)
         return self._calls.pop(ticket)
 
-    def _finish(self, call: ReadCall | WriteCall, result: object) -> None:
-        self._remove(call.ticket)
-        self._outcomes.append(CallOutcome(call.ticket, result))
+    def _finish(self, call: ReadCall | WriteCall, result: object, reply: Any = None) -> None:
+        if self._background.pop(call.ticket, None) is None:
+            self._remove(call.ticket)
+            self._outcomes.append(CallOutcome(call.ticket, result, reply))
+        elif not isinstance(result, ClerkError):
+            self.put_back(call.operation, reply, self._now)
+        elif isinstance(result, OutcomeUnknownError) or call.operation.arguments[0] not in POPS:
+            self._outages.note_lost_element(result)
+
+    def _give_up_background(self, cause: object) -> None:
+        while self._background:
+            self._writes.abandon(self._background.popitem()[1])
+            self._outages.note_lost_element(cause)
 
     def _finish_failed(self, failed: FailedWrites) -> None:
         for write, error in failed:
@@ -196,7 +209,10 @@ class ClerkCore:
     def _stop_sending(self, call: ReadCall | WriteCall) -> None:
         match call:
             case WriteCall():
-                self._writes.abandon(call)
+                if call.may_be_executed and call.operation.arguments[0] in POPS:
+                    self._background[call.ticket] = call
+                else:
+                    self._writes.abandon(call)
             case ReadCall():
                 call.has_ended = True
                 self._unsent_reads.pop(call.ticket, None)
@@ -219,6 +235,8 @@ class ClerkCore:
             else:
                 self._finish(call, type(denial)(str(denial)))
             self._stop_sending(call)
+        if isinstance(denial, AuthenticationError):
+            self._give_up_background(denial)
         self._writes.suspend_fence()  # or an idle Clerk would repeat a wrong password forever
 
     def _deny_reads(self, refusal: ErrorReply) -> None:
@@ -241,12 +259,11 @@ class ClerkCore:
 
     def deadline(self) -> int | None:
         """Returns when to call `wake` next, in microseconds; None for never."""
-        times = (
-            self._deadlines.next(),
-            self._connections.deadline(has_work=self._has_work),
-            self._writes.resume_at,
-        )
-        return min([time for time in times if time is not None], default=None)
+        due = self._connections.deadline(has_work=self._has_work)
+        for other in (self._deadlines.next(), self._writes.resume_at):
+            if other is not None and (due is None or other < due):
+                due = other
+        return due
 
     def wake(self, now: int) -> None:
         """Handles the timeouts that are due. Report received replies before calling this."""
@@ -257,10 +274,10 @@ class ClerkCore:
 
     # ------------------------------------------------------------------ events of a connection
 
-    def connected(self, connection: int, now: int) -> None:
+    def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
         """Reports that a connection was made."""
         self._now = now
-        self._connections.connected(connection, now)
+        self._connections.connected(connection, now, login)
 
     def connection_lost(
         self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False
@@ -276,8 +293,8 @@ class ClerkCore:
 
     def disconnected(self, now: int) -> None:
         """Reports that all connections have ended."""
-        for connection in self._connections.numbers:
-            self.connection_lost(connection, now)
+        self._now = now
+        self._send_again(self._connections.reset(now))
 
     def progressed(self, connection: int, now: int) -> None:
         """Reports that the node has acknowledged more bytes, or that more of a reply has arrived.
@@ -304,7 +321,7 @@ class ClerkCore:
             self._refused(connection, request, reply)
             if ends_connection(reply):
                 for unread in reversed(self._connections.take_unread(connection, reply, self._now)):
-                    self._refused(connection, unread, _NOT_READ)
+                    self._refused(connection, unread, NOT_READ)
 
     def _move_to_successor(self) -> None:
         """Ends the session and the transactions, which are valid only in the earlier cluster."""
@@ -313,6 +330,7 @@ class ClerkCore:
         for ticket, call in list(self._calls.items()):
             if call.operation.basis is not None and call.operation.basis.generation is not None:
                 self._end_unanswered(ticket, _MOVED)
+        self._give_up_background("its cluster was replaced by a restored one")
         self._finish_failed(self._writes.abandon_session(self._now))
 
     def _send_again(self, unanswered: Unanswered) -> None:
@@ -326,8 +344,6 @@ class ClerkCore:
                     self._writes.opening_lost()
                 case Fence():
                     self._writes.fence_lost(request)
-                case ClusterQuery():
-                    pass  # each new connection begins with these
 
     def _send_read_again(self, read: ReadCall) -> None:
         if not read.has_ended:
@@ -345,7 +361,7 @@ class ClerkCore:
                 except ClerkError as error:
                     result = error
                 if not request.has_ended:
-                    self._finish(request, result)
+                    self._finish(request, result, reply)
                 self._writes.answered(request)
             case ReadCall():
                 if request.operation.basis is not None:
@@ -357,8 +373,6 @@ class ClerkCore:
                 self._writes.session_opened(integer(reply))
             case Fence():
                 self._writes.fenced(request)
-            case ClusterQuery():
-                raise AssertionError("`connections` handles its own queries")
         self._connections.request_succeeded(self._now)
 
     def _refused(self, connection: int, request: ClerkRequest, refusal: ErrorReply) -> None:
@@ -378,30 +392,37 @@ class ClerkCore:
                 if meaning is not Meaning.INVALID:
                     # Whatever the reason, this node could not answer, and another one may.
                     self._send_read_again(request)
-                    self._connections.request_refused(connection, request, refusal, self._now)
+                    self._connections.request_refused(connection, refusal, self._now)
                 elif not request.has_ended:
                     self._finish(request, error_of(refusal))
                 return
-            case ClusterQuery():
-                raise AssertionError("`connections` handles its own queries")
         if meaning in {Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN}:
-            self._connections.request_refused(connection, request, refusal, self._now)
+            is_write = not isinstance(request, SessionRequest)
+            self._connections.request_refused(connection, refusal, self._now, may_resume=is_write)
 
     # ------------------------------------------------------------------ output
 
     @property
     def _has_work(self) -> bool:
-        return not self._is_closed and (bool(self._calls) or self._writes.has_fence_to_send)
+        if self._calls or self._background:
+            return True
+        return not self._is_closed and self._writes.has_fence_to_send
 
     def take_ready(self) -> ClerkReady:
         """Returns the driver's next actions; none is returned twice."""
+        if self._connections.pin.generation != self._generation:
+            self._move_to_successor()
         if (denial := self._connections.take_denial(self._now)) is not None:
             self._deny_all(denial)
-        self._send_again(self._connections.advance(self._now, has_work=self._has_work))
-        self._send()
-        disconnect, connect, requests = self._connections.take_orders()
+        has_work = self._has_work
+        if unanswered := self._connections.advance(self._now, has_work=has_work):
+            self._send_again(unanswered)
+        if has_work:
+            self._send()
+        if self._is_closed and not self._background:
+            self._disconnect()
         outcomes, self._outcomes = self._outcomes, []
-        return ClerkReady(disconnect, connect, requests, outcomes)
+        return self._connections.take_ready(outcomes)
 
     def _send(self) -> None:
         connections = self._connections
@@ -409,9 +430,9 @@ class ClerkCore:
             # A write and a read in turn, so that neither kind starves the other.
             write = self._writes.next_request()
             if write is not None:
-                connections.send(write, self._now)
-            if self._unsent_reads and not self._writes.needs_fence:
+                connections.send(write, write.arguments(), self._now)
+            if self._unsent_reads and not self._writes.needs_fence and not self._background:
                 _, read = self._unsent_reads.popitem(last=False)
-                connections.send(read, self._now)
+                connections.send(read, read.arguments(), self._now)
             elif write is None:
                 return

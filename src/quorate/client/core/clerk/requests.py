@@ -4,17 +4,12 @@ The objects are mutable and compared by identity. A `ReadCall` or `WriteCall` is
 user from its beginning to its end, however often its request is sent.
 """
 
-from typing import Any, NewType
+from typing import Any
 
 import msgspec
 
 from quorate.client.core.clerk.operations import Operation
-
-Ticket = NewType("Ticket", int)
-"""Identifies a call of a Clerk; never reused."""
-
-Arguments = tuple[bytes, ...]
-"""A request as its arguments, the command's name first."""
+from quorate.client.core.engine.interface import Arguments, Ticket
 
 
 class ClerkSession:
@@ -60,15 +55,6 @@ class ClerkSession:
     def once(self, seq: int, command: Arguments) -> Arguments:
         """Returns the request that executes a command at most once, as number `seq`."""
         return (b"ONCE", b"%d" % self.id, b"%d" % seq, b"%d" % self.acked, *command)
-
-
-class ClusterQuery(msgspec.Struct, frozen=True, eq=False):
-    """Asks about the cluster itself. Any node answers at once, from what it knows."""
-
-    command: bytes
-
-    def arguments(self) -> Arguments:
-        return (self.command,)
 
 
 class SessionRequest(msgspec.Struct, eq=False):
@@ -157,5 +143,5 @@ class Fence(msgspec.Struct, eq=False):
         return self.session.once(self.seq, self.command)
 
 
-ClerkRequest = ClusterQuery | SessionRequest | ReadCall | WriteCall | Fence
+ClerkRequest = SessionRequest | ReadCall | WriteCall | Fence
 """Any request that a Clerk sends on a connection."""

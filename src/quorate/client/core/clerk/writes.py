@@ -14,13 +14,8 @@ lost connection.
 from collections import OrderedDict
 
 from quorate.client.core.backoff import Backoff
-from quorate.client.core.clerk.requests import (
-    ClerkSession,
-    Fence,
-    SessionRequest,
-    Ticket,
-    WriteCall,
-)
+from quorate.client.core.clerk.requests import ClerkSession, Fence, SessionRequest, WriteCall
+from quorate.client.core.engine.interface import Ticket
 from quorate.client.core.errors import (
     ClerkError,
     Meaning,

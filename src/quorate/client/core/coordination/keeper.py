@@ -23,7 +23,6 @@ from typing import Any
 
 import msgspec
 
-from quorate.client.core.clerk.deadlines import DeadlineHeap
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.coordination.contender import Contender, ContenderState
 from quorate.client.core.coordination.scripts import (
@@ -34,6 +33,7 @@ from quorate.client.core.coordination.scripts import (
     grants_channel,
     lock_operation,
 )
+from quorate.client.core.engine.deadlines import DeadlineHeap
 from quorate.client.core.errors import (
     AccessError,
     ClerkError,

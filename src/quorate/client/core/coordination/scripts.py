@@ -7,9 +7,8 @@ from functools import partial
 from importlib import resources
 from typing import NamedTuple, TypeVar
 
-from quorate.client.core.clerk.operations import Operation
+from quorate.client.core.clerk.operations import Operation, script_command, script_reply
 from quorate.client.core.clerk.replies import UnexpectedReplyError, integer, value_or_none
-from quorate.client.core.clerk.script_run import script_command, script_reply
 from quorate.client.core.coordination.contender import Contender, LockTerms
 from quorate.client.core.errors import (
     ClerkError,

@@ -1,6 +1,6 @@
-"""The core of `quorate.Redis`, without I/O: a Redis connection that survives failed nodes.
+"""A Redis connection that survives failed nodes, without I/O.
 
-`ClientState` accepts the commands of a program, and `Sender` delivers them to a node. Their
-methods are generators of `steps`, which a blocking or an asynchronous driver performs.
-`waiting` has the blocking commands and `subscriber` the subscriptions, for the Clerks too.
+`client_state` turns a program's commands into `requests`, and `waiting` does so for blocking ones.
+A `caller` passes each request to a `link`, the core that delivers it. `subscriber` and `pinned` are
+the cores of connections on which a node sends unasked.
 """

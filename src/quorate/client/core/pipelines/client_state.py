@@ -4,23 +4,27 @@
 here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
 """
 
-import random
 from typing import Any
 
-from quorate.client.core.cluster_pin import ClusterPin
-from quorate.client.core.errors import CommandError
-from quorate.client.core.pipelines.blocking_commands import blocking_command
-from quorate.client.core.pipelines.failover import Failover, NoRouteError
-from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.runs import Handling, handling_of, next_run
-from quorate.client.core.pipelines.sender import Sender, flatten_commands
-from quorate.client.core.pipelines.steps import Steps, Words
-from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS, SubscriberState
-from quorate.client.core.pipelines.waiting import BlockingCalls
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.replies import elements_of, value_of
+from quorate.client.core.pipelines.requests import (
+    ClusterMovedError,
+    NoRouteError,
+    Repeat,
+    Steps,
+    Words,
+)
+from quorate.client.core.pipelines.runs import Handling, flatten_commands, handling_of, next_run
+from quorate.client.core.pipelines.sender import Sender
+from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.waiting import MAX_SLICE_US, BlockingCalls, blocking_command
+from quorate.protocol.replies import ErrorReply
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
 """Their subcommands are sent in different ways."""
-_SETTINGS = frozenset({"client|setname", "select"})
+_MAX_DIGITS = 20
 _NOT_REPEATED = frozenset(
     {
         "acl|deluser",
@@ -40,57 +44,35 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
 
 
 class ClientState:
-    """One connection as the program sees it. It takes the arguments of `Failover`.
+    """One connection as the program sees it.
 
-    `reply_timeout_us` is how long the driver waits for a reply; a node is asked to wait less.
+    Args:
+        profile: its state at first, and after `RESET`.
+        timeout_us: how long nodes may keep failing; None for no limit.
+        slice_us: how long a node may hold a wait. A frozen node is noticed only after that.
     """
 
     def __init__(
-        self,
-        cluster: KnownCluster,
-        timeout_us: int | None,
-        rng: random.Random,
-        pin: ClusterPin | None = None,
-        *,
-        reply_timeout_us: int = 5_000_000,
+        self, profile: Profile, timeout_us: int | None, *, slice_us: int = MAX_SLICE_US
     ) -> None:
-        self._failover = Failover(cluster, timeout_us, rng, pin)
-        self.outages = cluster.outages
-        self._sender = Sender(cluster, self._failover, rng)
-        self._blocking = BlockingCalls(self._failover, self._sender, reply_timeout_us)
+        self.sender = Sender(profile, timeout_us)
+        self.replies_before_failure: list[Any] = []
+        """Of the last call that has failed."""
+        self._first_profile = profile
+        self._blocking = BlockingCalls(self.sender, slice_us)
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
-        self._watched_in = 0  # `Failover.generation` at the first watched key
+        self._watched_in: int | None = None  # the cluster's generation at the first watched key
 
-    def call(self, commands: list[Words], now: int, *, is_linked: bool) -> Steps[list[Any]]:
+    def call(self, commands: list[Words], now: int) -> Steps[list[Any]]:
         """Executes commands in order, each once; returns their replies, errors included.
-
-        Args:
-            commands: one command, or the commands of a pipeline.
-            now: the present time, in microseconds.
-            is_linked: whether the driver still has the link of the last call. It has to drop the
-                link and call `drop_queue` when a call ends with any exception.
 
         Raises:
             NotExecutedError: no command has changed anything, or ever will.
             OutcomeUnknownError: the first commands are executed once, and it is not known how many.
-            Exception: a refusal that the driver has reported; nothing was executed.
         """
-        self._begin(now, is_linked=is_linked)
+        self.sender.begin(now)
         return self._call(commands)
-
-    @property
-    def user(self) -> bytes:
-        """The name by which the last node knew this connection."""
-        return self._failover.user
-
-    def set_timeout(self, timeout_us: int | None) -> None:
-        self._failover.timeout_us = timeout_us
-
-    def _begin(self, now: int, *, is_linked: bool) -> None:
-        self._failover.begin(now, is_linked=is_linked)
-        self._sender.begin()
-        self._blocking.is_popping = False
 
     def _call(self, commands: list[Words]) -> Steps[list[Any]]:
         replies: list[Any] = []
@@ -104,39 +86,14 @@ class ClientState:
                 elif handling is Handling.BLOCKING and (command := blocking_command(arguments)):
                     replies.append((yield from self._blocking.execute(command)))
                 else:
-                    send = self._sender.write if handling is Handling.WRITE else self._sender.read
+                    send = self.sender.write if handling is Handling.WRITE else self.sender.read
                     replies += yield from send(next_run(commands, len(replies)))
         except NoRouteError as failure:
-            raise self._sender.error_for(failure) from None
+            raise self.sender.error_for(failure) from None
+        finally:
+            if len(replies) < len(commands):
+                self.replies_before_failure = replies
         return replies
-
-    @property
-    def is_popping(self) -> bool:
-        """Whether closing the call's generator now could lose the element of a blocking pop.
-
-        The driver then calls `cancel` instead, and goes on with `StepResult.interrupted`.
-        """
-        return self._blocking.is_popping
-
-    def cancel(self, now: int) -> None:
-        """Ends the wait of a blocking command, and makes a pop put back what it has just taken.
-
-        The call then raises `NotExecutedError`, if that is true. Another thread may call this.
-        """
-        self._failover.cancel(now)
-
-    def put_back(self, now: int, *, is_linked: bool) -> Steps[list[Any]]:
-        """Undoes the last call, a blocking command; ends like a call that was cancelled."""
-        self._begin(now, is_linked=is_linked)
-        self.cancel(now)
-        try:
-            return [(yield from self._blocking.put_back())]
-        except NoRouteError as failure:
-            raise self._sender.error_for(failure) from None
-
-    def new_subscriber(self) -> SubscriberState:
-        """Returns the state for subscriptions with this connection's login, on a second link."""
-        return SubscriberState(self._failover.for_second_link())
 
     def drop_queue(self) -> None:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
@@ -155,59 +112,56 @@ class ClientState:
                 self._watched = {}
                 return b"OK"
             case "reset" if len(arguments) == 1:
-                self._queue, self._watched, self._failover.settings = None, {}, {}
-                self._failover.unlink()
+                self._queue, self._watched, self.sender.profile = None, {}, self._first_profile
                 return b"RESET"
             case "select" if self._watched:
-                return CommandError("SELECT after WATCH is not supported: use another client")
+                return _refusal("SELECT after WATCH is not supported: use another client")
             case _:
                 return (yield from self._on_node(name, arguments))
 
     def _on_node(self, name: str, arguments: Words) -> Steps[Any]:
         match name:
-            case "auth":
-                return (yield from self._log_in(arguments))
             case "hello" if len(arguments) > 1:
-                return CommandError("HELLO takes no arguments here: use the options of the client")
+                return _refusal("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
-                return CommandError("CLIENT REPLY is not supported: each call needs its reply")
+                return _refusal("CLIENT REPLY is not supported: each call needs its reply")
             case "client|tracking":
-                return CommandError("CLIENT TRACKING is not supported here: use redis.Redis")
+                return _refusal("CLIENT TRACKING is not supported here: use redis.Redis")
             case "monitor":
-                return CommandError("MONITOR is not supported here: use redis.Redis for one node")
+                return _refusal("MONITOR is not supported here: use redis.Redis for one node")
             case _ if arguments[0].upper() in SUBSCRIPTION_COMMANDS:
-                return CommandError(f"{name.upper()} is not supported in a pipeline: use pubsub()")
-            case _ if name in _NOT_REPEATED:
-                return (yield from self._sender.send_once(arguments))
-        (reply,) = yield from self._sender.read([arguments])
-        if name in _SETTINGS and not isinstance(reply, Exception):
-            self._failover.settings[name] = arguments
+                return _refusal(f"{name.upper()} is not supported in a pipeline: use pubsub()")
+        repeat = Repeat.NEVER if name in _NOT_REPEATED else Repeat.FREELY
+        request = self.sender.request([arguments], repeat)
+        request.is_private, request.next_profile = True, self._profile_after(name, arguments)
+        try:
+            (reply,) = yield from self.sender.send(request)
+        except NoRouteError as failure:
+            if name != "auth" or failure.refusal is None or request.next_profile is None:
+                raise
+            request.profile = request.next_profile  # the earlier password may have been changed
+            (reply,) = yield from self.sender.send(request)
+        if request.next_profile is not None and not is_error(value_of(reply)):
+            self.sender.profile = request.next_profile
         return reply
 
-    def _log_in(self, arguments: Words) -> Steps[Any]:
-        failover, before = self._failover, self._failover.settings
-        try:
-            yield from failover.link()
-        except NoRouteError as failure:
-            if failure.refusal is None:
-                raise
-            # The earlier password may have been changed.
-            failover.settings = before | {"auth": arguments}
-        try:
-            (reply,) = yield from self._sender.read([arguments])
-        finally:
-            failover.settings = before
-        if not isinstance(reply, Exception):
-            failover.settings["auth"] = arguments
-            failover.user = arguments[1] if len(arguments) > 2 else b"default"
-        return reply
+    def _profile_after(self, name: str, arguments: Words) -> Profile | None:
+        profile = self.sender.profile
+        match name, arguments:
+            case "auth", _:
+                return profile._replace(login=tuple(arguments))
+            case "select", [_, number] if number.isdigit() and len(number) < _MAX_DIGITS:
+                return profile._replace(database=int(number))
+            case "client|setname", [_, _, client_name]:
+                return profile._replace(name=client_name)
+        return None
 
     def _watch(self, keys: Words) -> Steps[Any]:
-        (found,) = yield from self._sender.read([[b"QUORATE.WATCH", *keys]])
-        if isinstance(found, Exception):
-            return found
+        (reply,) = yield from self.sender.read([[b"QUORATE.WATCH", *keys]])
+        if is_error(found := value_of(reply)):
+            return reply
         if not self._watched:
-            self._watched_in = self._failover.generation
+            self._watched_in = self.sender.generation
         for key, (index, exists) in zip(keys, found, strict=True):
             self._watched.setdefault(key, [b"%d" % index, b"%d" % exists, key])
         return b"OK"
@@ -222,9 +176,9 @@ class ClientState:
             case b"RESET":
                 return (yield from self._alone(arguments))
             case b"MULTI":
-                return CommandError("MULTI calls can not be nested")
+                return _refusal("MULTI calls can not be nested")
             case b"WATCH":
-                return CommandError("WATCH inside MULTI is not allowed")
+                return _refusal("WATCH inside MULTI is not allowed")
             case _:
                 queue.append(arguments)
                 return b"QUEUED"
@@ -240,8 +194,21 @@ class ClientState:
         request += flatten_commands(
             [[b"PING"] if n in local else each for n, each in enumerate(queue)]
         )
-        (reply,) = yield from self._sender.write([request], watched_in)
-        if isinstance(reply, list):
+        write = self.sender.request([request], Repeat.IN_SESSION)
+        if watched_in is not None:
+            write.generation = watched_in
+        try:
+            (reply,) = yield from self.sender.send(write)
+        except ClusterMovedError:
+            if self.sender.has_written:
+                raise
+            return None  # as if a watched key had changed
+        if local and isinstance(value_of(reply), list):
+            reply = elements_of(reply)
             for position, arguments in local.items():
                 reply[position] = yield from self._alone(arguments)
         return reply
+
+
+def _refusal(text: str) -> ErrorReply:
+    return ErrorReply("ERR", text)

@@ -2,8 +2,8 @@
 
 import enum
 
-from quorate.client.core.pipelines.blocking_commands import MAY_BLOCK, blocking_command
-from quorate.client.core.pipelines.steps import Words
+from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.waiting import MAY_BLOCK, blocking_command
 from quorate.protocol.command_kinds import FAST_READS, NODE_COMMANDS, SCRIPTING, SLOW_READS
 
 MAX_RUN_COMMANDS = 512
@@ -36,12 +36,12 @@ _FEED_READS = frozenset({b"LIST", b"POSITION"})
 
 def handling_of(arguments: Words) -> Handling:
     """Returns how to send a command. An unknown one may be a write of a later release."""
-    handling = _HANDLING.get(arguments[0].upper(), Handling.WRITE)
-    if handling is Handling.BLOCKING and blocking_command(arguments) is None:
-        return Handling.READ if arguments[0].upper() == b"XREAD" else Handling.WRITE
-    if arguments[0].upper() == b"QUORATE.FEED" and len(arguments) > 1:
+    name = arguments[0].upper()
+    if name in MAY_BLOCK and blocking_command(arguments) is None:
+        return Handling.READ if name == b"XREAD" else Handling.WRITE
+    if name == b"QUORATE.FEED" and len(arguments) > 1:
         return Handling.READ if arguments[1].upper() in _FEED_READS else Handling.WRITE
-    return handling
+    return _HANDLING.get(name) or Handling.WRITE
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:
@@ -61,3 +61,28 @@ def next_run(commands: list[Words], begin: int) -> list[Words]:
         if handling is own or not is_batch:
             end = position + 1
     return commands[begin:end]
+
+
+class BatchRoom:
+    """What still fits into a batch that merges several runs."""
+
+    def __init__(self) -> None:
+        self._commands, self._bytes = MAX_RUN_COMMANDS, MAX_BATCH_BYTES
+        self._scripts = MAX_BATCH_SCRIPTS
+
+    def take(self, run: list[Words]) -> bool:
+        """Counts a run; returns whether it fits."""
+        self._commands -= len(run)
+        for arguments in run:
+            self._bytes -= sum(map(len, arguments)) + _BYTES_PER_ARGUMENT * len(arguments)
+            self._scripts -= arguments[0].upper() in SCRIPTING
+        return min(self._commands, self._bytes, self._scripts) >= 0
+
+
+def flatten_commands(commands: list[Words]) -> Words:
+    """Returns the commands as one list, each preceded by its length."""
+    row: Words = []
+    for arguments in commands:
+        row.append(b"%d" % len(arguments))
+        row += arguments
+    return row

@@ -5,23 +5,25 @@ between two links, or if the program does not read them. `MessageGap` marks both
 
 A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
 apart, because a node answers a subscriber's `PING` only while it is in touch with a majority.
-A long command delays that answer, so a silent node is probed before it is replaced.
 """
 
+import random
 from collections import deque
-from collections.abc import Generator
-from typing import Any, NoReturn
+from typing import Any
 
 import msgspec
 
-from quorate.client.core.errors import Meaning, NotExecutedError, code_of, is_busy, meaning_of
-from quorate.client.core.pipelines.failover import Failover, NoRouteError
-from quorate.client.core.pipelines.steps import Listen, Pause, Step, StepResult, Words
+from quorate.client.core.engine.connections import Unanswered
+from quorate.client.core.engine.interface import ClerkReady
+from quorate.client.core.engine.route import Route
+from quorate.client.core.engine.routed import RoutedCore
+from quorate.client.core.errors import Meaning, NotExecutedError, is_busy, meaning_of
+from quorate.client.core.pipelines.replies import value_of
+from quorate.client.core.pipelines.requests import Words
+from quorate.protocol.replies import ErrorReply
 
 PING_INTERVAL_US = 1_000_000
 """After this much silence, the node is asked whether it still serves."""
-REPLY_TIMEOUT_US = 5_000_000
-"""Longer than the 3 s after which a node itself times a request out."""
 REFUSAL_PAUSE_US = 1_000_000
 MAX_UNREAD_BYTES = 32 * 1024 * 1024
 """Beyond this, the unread messages and replies are replaced by a gap. A node has the same limit."""
@@ -37,8 +39,6 @@ _SUBSCRIBE_OF = {
 }
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 SUBSCRIPTION_COMMANDS = frozenset(name.upper() for pair in _SUBSCRIBE_OF.items() for name in pair)
-
-SubscriberSteps = Generator[Step | Listen, StepResult, NoReturn]
 
 
 class MessageGap(msgspec.Struct, frozen=True):
@@ -68,23 +68,32 @@ class SubscriberRequest(msgspec.Struct, eq=False):
     is_own: bool = False
     is_done: bool = False
     failure: Exception | None = None
-    refusal: Exception | None = None
+    refusal: ErrorReply | None = None
+
+    @classmethod
+    def of(cls, command: Words) -> "SubscriberRequest":
+        return cls(command[0].lower(), deque(command[1:]))
 
     @property
     def is_subscribe(self) -> bool:
         return self.kind in _SUBSCRIBE_OF.values()
 
 
-class SubscriberState:
-    """The subscriptions of one connection as the program sees it, and the unread replies.
+class SubscriberCore(RoutedCore):
+    """The core of one connection's subscriptions, with the replies that the program has not read.
 
-    Args:
-        failover: chooses the nodes; for this object alone.
+    After `timeout_us` in which nodes have kept failing, it reports that, and goes on trying.
     """
 
-    def __init__(self, failover: Failover) -> None:
-        self.outages = failover.outages
-        self._failover = failover
+    def __init__(self, route: Route, rng: random.Random, timeout_us: int | None) -> None:
+        super().__init__(route._replace(follows_leader=False), rng)  # each move is a gap
+        self._timeout_us = timeout_us
+        self._generation = route.pin.generation
+        self._number: int | None = None  # of the connection that has the subscriptions
+        self._progress_at = 0
+        self._resume_at = 0
+        self._checked_failures = 0
+        self._is_closed = False
         self._names: dict[bytes, dict[bytes, None]] = {kind: {} for kind in _SUBSCRIBE_OF.values()}
         self._unsent: deque[SubscriberRequest] = deque()
         self._unsent_own: list[SubscriberRequest] = []
@@ -94,17 +103,21 @@ class SubscriberState:
         self._unread: deque[Any] = deque()
         self._unread_bytes = 0
 
-    def submit(self, words: Words) -> SubscriberRequest:
-        """Adds a command of the program, from any thread. The driver then ends its `Listen`."""
-        request = SubscriberRequest(words[0].lower(), deque(words[1:]))
+    def submit(self, request: SubscriberRequest, now: int) -> None:
+        self._now, self._resume_at = now, 0
+        if not self._has_work:  # the time without subscriptions is no outage
+            self._progress_at = now
         self._unsent.append(request)
-        return request
+
+    def close(self, now: int) -> None:
+        self._is_closed = True
+        self.disconnected(now)
 
     @property
     def has_unread(self) -> bool:
         return bool(self._unread)
 
-    def take(self) -> Any:  # noqa: ANN401 - a reply
+    def take(self) -> Any:
         """Returns the next message, reply, exception or `MessageGap`."""
         item = self._unread.popleft()
         self._unread_bytes -= _size(item)
@@ -118,64 +131,86 @@ class SubscriberState:
             found += [[kind, name, count] for count, (kind, name) in enumerate(names, 1)]
         return found
 
-    def run(self, now: int) -> SubscriberSteps:
-        """Keeps the subscriptions until the driver closes the generator."""
-        failover = self._failover
-        while True:
-            failover.begin(now, is_linked=False)
-            try:
-                while True:
-                    yield from failover.link()
-                    cause = yield from self._listen()
-                    self._prepare_next_link(cause)
-                    yield from failover.move_on(cause)
-            except NoRouteError as failure:
-                self._report(failure.refusal or NotExecutedError(f"not subscribed ({failure})"))
-            now = (yield Pause(REFUSAL_PAUSE_US)).now
+    # ------------------------------------------------------------------ the driver
 
-    # ------------------------------------------------------------------ one link
+    def received(self, connection: int, reply: Any, now: int) -> None:
+        self._now = now
+        connections, value = self._connections, value_of(reply)
+        if connection != self._number:
+            connections.received(connection, value, now)
+        elif _is_outage(value):
+            connections.request_refused(connection, value, now)
+            self._prepare_next_link(value)
+        else:
+            self._progress_at, awaited = now, len(self._sent)
+            self._handle(reply)
+            if len(self._sent) < awaited:
+                connections.received(connection, value, now)
+                connections.node_answered(now)
+            else:
+                connections.progressed(connection, now)
 
-    def _listen(self) -> Generator[Listen, StepResult, object]:
-        """Sends requests and handles replies; returns why the link can no longer be used."""
-        failover = self._failover
-        silent_since = failover.now
-        while True:
-            is_silent = failover.now >= silent_since + PING_INTERVAL_US
-            if not self._sent and (is_silent or self._unsent or self._unsent_own):
-                silent_since = failover.now
-            commands = self._take_commands(is_silent=is_silent)
-            if not self._sent and not self._is_subscribed:  # there is nothing for a node to serve
-                failover.note_progress()
-            left_us = silent_since - failover.now
-            left_us += REPLY_TIMEOUT_US if self._sent else PING_INTERVAL_US
-            result = yield Listen(commands, max(0, left_us), probes=left_us <= 0)
-            failover.now = result.now
-            for reply in result.replies:
-                if _is_outage(reply):
-                    return reply
-                self._handle(reply)
-            if result.replies or result.busy_at:
-                silent_since = result.now
-                failover.note_progress()
-            elif left_us <= 0:
-                return "the node does not answer"
-            if result.failure is not None:
-                return result.failure
+    def deadline(self) -> int | None:
+        times = [self._connections.deadline(has_work=self._has_work), self._ping_at]
+        if self._resume_at > self._now:
+            times.append(self._resume_at)
+        return min((time for time in times if time is not None), default=None)
 
-    def _take_commands(self, *, is_silent: bool) -> list[Words]:
+    def take_ready(self) -> ClerkReady:
+        connections = self._connections
+        if self._generation != self._pin.generation:
+            self._generation = self._pin.generation
+            connections.end_predecessor_links(self._now)
+        self._lost(connections.advance(self._now, has_work=self._has_work))
+        if connections.failures != self._checked_failures:
+            self._checked_failures = connections.failures
+            self._check_outage()
+        self._number = connections.current_number
+        if self._number is not None:
+            self._send()
+        return connections.take_ready([])
+
+    @property
+    def _has_work(self) -> bool:
+        is_needed = bool(self._unsent or self._sent) or self._is_subscribed
+        return is_needed and not self._is_closed and self._now >= self._resume_at
+
+    @property
+    def _ping_at(self) -> int | None:
+        is_quiet = self._number is not None and not self._sent and self._is_subscribed
+        return self._progress_at + PING_INTERVAL_US if is_quiet else None
+
+    def _check_outage(self) -> None:
+        error = self._connections.take_denial(self._now)
+        outage_us = self._now - max(self._progress_at, self._connections.busy_at)
+        is_over = self._timeout_us is not None and outage_us >= self._timeout_us
+        if error is None and is_over and self.current_server is None:
+            error = NotExecutedError(f"not subscribed ({self._describe_outage(self._timeout_us)})")
+        if error is not None:
+            self._report(error)
+            self._progress_at, self._resume_at = self._now, self._now + REFUSAL_PAUSE_US
+
+    def _lost(self, _unanswered: Unanswered) -> None:
+        if self._number not in {None, self._connections.current_number}:
+            cause = self._connections.last_failure or "the connection was closed"
+            self._prepare_next_link(cause.replace("no reply", "the node does not answer"))
+
+    def _send(self) -> None:
         requests, self._unsent_own = self._unsent_own, []
         while self._unsent and self._gap is None:  # an UNSUBSCRIBE must not overtake its SUBSCRIBE
             requests.append(self._unsent.popleft())
-        if is_silent and not requests and not self._sent and self._is_subscribed:
+        if not requests and (ping_at := self._ping_at) is not None and self._now >= ping_at:
             requests.append(SubscriberRequest(b"ping", deque(), is_own=True))
         self._sent += requests
-        return [[request.kind.upper(), *request.names] for request in requests]
+        for request in requests:
+            self._connections.send_alone(request, (request.kind.upper(), *request.names), self._now)
 
     @property
     def _is_subscribed(self) -> bool:
         return any(self._names.values())
 
     def _prepare_next_link(self, cause: object) -> None:
+        self._number = None
         self._unsent.extendleft(each for each in reversed(self._sent) if not each.is_own)
         self._sent.clear()
         self._unsent_own = []
@@ -202,15 +237,15 @@ class SubscriberState:
 
     # ------------------------------------------------------------------ replies
 
-    def _handle(self, reply: Any) -> None:  # noqa: ANN401 - a reply
+    def _handle(self, reply: Any) -> None:
         if _is_message(reply) or not self._sent:
             self._add(reply)
             return
         request = self._sent[0]
-        if isinstance(reply, Exception):
+        if isinstance(value := value_of(reply), ErrorReply):
             self._refuse(request, reply)
         else:
-            request.is_done = request.kind == b"ping" or self._confirm(request, reply[1])
+            request.is_done = request.kind == b"ping" or self._confirm(request, value[1])
             if not request.is_own:
                 self._add(reply)
         if request.is_done:
@@ -231,8 +266,8 @@ class SubscriberState:
         request.names.popleft()
         return not request.names
 
-    def _refuse(self, request: SubscriberRequest, error: Exception) -> None:
-        request.is_done, request.refusal = True, error
+    def _refuse(self, request: SubscriberRequest, error: object) -> None:
+        request.is_done, request.refusal = True, value_of(error)
         if not request.is_own:
             self._add(error)
         elif len(request.names) > 1:  # the user may have lost the permission for only one
@@ -262,12 +297,12 @@ def _size(item: object) -> int:
     """Returns about how many bytes a message or reply occupies; 0 for a gap."""
     if isinstance(item, MessageGap):
         return 0
-    parts = item if isinstance(item, list) else [item]
+    parts = value if isinstance(value := value_of(item), list) else [value]
     return _BYTES_PER_ITEM + sum(len(part) for part in parts if isinstance(part, bytes))
 
 
 def _is_message(item: object) -> bool:
-    return isinstance(item, list) and item[0] in _MESSAGES
+    return isinstance(value := value_of(item), list) and value[0] in _MESSAGES
 
 
 def _is_reply(item: object) -> bool:
@@ -276,6 +311,6 @@ def _is_reply(item: object) -> bool:
 
 def _is_outage(reply: object) -> bool:
     """Whether an error is about the node, so that another node may accept the request."""
-    return isinstance(reply, Exception) and (
-        is_busy(reply) or meaning_of(code_of(reply)) is not Meaning.INVALID
+    return isinstance(reply, ErrorReply) and (
+        is_busy(reply) or meaning_of(reply.code) is not Meaning.INVALID
     )

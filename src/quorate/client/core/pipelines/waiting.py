@@ -9,13 +9,84 @@ The wait is cut into slices, so that a silent node is noticed. Each slice states
 has waited, which keeps its place in the queue.
 """
 
+import math
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, is_busy
-from quorate.client.core.pipelines.blocking_commands import BlockingCommand
-from quorate.client.core.pipelines.failover import Failover, NoRouteError
+import msgspec
+
+from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.replies import value_of
+from quorate.client.core.pipelines.requests import CANCELLED, NoRouteError, Repeat, Steps, Words
 from quorate.client.core.pipelines.sender import Sender
-from quorate.client.core.pipelines.steps import Steps, Words
+from quorate.client.core.pops import ATTEMPT, POPS, undo_of
+from quorate.client.core.settings import ClerkSettings
+
+_TIMEOUT_AT = {
+    **dict.fromkeys([b"BLPOP", b"BRPOP", b"BZPOPMIN", b"BZPOPMAX", b"BLMOVE", b"BRPOPLPUSH"], -1),
+    **dict.fromkeys([b"BLMPOP", b"BZMPOP"], 1),
+}
+_STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+"""The number of words of each option before `STREAMS`."""
+_MAX_TIMEOUT_S = 2**63 / 1000
+
+MAY_BLOCK = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
+
+
+class BlockingCommand(msgspec.Struct, frozen=True):
+    """A command that waits if it finds nothing.
+
+    Attributes:
+        words: the command.
+        timeout_at: the position of its timeout.
+        timeout_us: that timeout; 0 for no limit.
+    """
+
+    words: Words
+    timeout_at: int
+    timeout_us: int
+
+    @property
+    def is_read(self) -> bool:
+        return self.words[0].upper() == b"XREAD"
+
+    @property
+    def is_pop(self) -> bool:
+        """Whether its reply is the only copy of what it takes."""
+        return self.words[0].upper() in POPS
+
+
+def blocking_command(words: Words) -> BlockingCommand | None:
+    """Returns None for a command that never waits. A node refuses a malformed one at once."""
+    name = words[0].upper()
+    if name not in MAY_BLOCK or len(words) < 3:
+        return None
+    position = _TIMEOUT_AT.get(name) or _block_position(words)
+    if position is None:
+        return None
+    try:
+        timeout_s = float(words[position]) if name in _TIMEOUT_AT else int(words[position]) / 1000
+    except (ValueError, OverflowError):
+        return None
+    if not 0 <= timeout_s < _MAX_TIMEOUT_S:
+        return None
+    return BlockingCommand(words, position, math.ceil(timeout_s * 1e6))
+
+
+def _block_position(words: Words) -> int | None:
+    """Returns where `XREAD` or `XREADGROUP` has its timeout; None if the call never waits."""
+    position, found = 1, None
+    while position < len(words) and (option := words[position].upper()) in _STREAM_OPTIONS:
+        if option == b"BLOCK":
+            found = position + 1
+        position += _STREAM_OPTIONS[option]
+    if position >= len(words) or words[position].upper() != b"STREAMS":
+        return None
+    ids = words[(position + 1 + len(words)) // 2 :]
+    reads_history = words[0].upper() == b"XREADGROUP" and any(each != b">" for each in ids)
+    return None if reads_history else found
+
 
 MAX_SLICE_US = 2_000_000
 MIN_SLICE_US = 100_000
@@ -23,160 +94,125 @@ MIN_SLICE_US = 100_000
 BUSY_QUEUE_US = 10_000
 """After a turn that came this quickly, the next call begins with an attempt."""
 
-_CANCELLED = "the call was cancelled, or its connection was closed"
 _UNBLOCKED = 0
 
 
+def slice_for(settings: ClerkSettings) -> int:
+    """Returns a slice with which a short reply timeout also applies to waits."""
+    return min(MAX_SLICE_US, settings.reply_timeout_us // 2)
+
+
 class BlockingCalls:
-    """The blocking commands of one connection.
+    """The blocking commands of one connection."""
 
-    Args:
-        failover: the connection's link.
-        sender: the connection's sender.
-        reply_timeout_us: how long the driver waits for a reply.
-
-    Attributes:
-        is_popping: whether an element may have left its key without having reached the driver.
-    """
-
-    def __init__(self, failover: Failover, sender: Sender, reply_timeout_us: int) -> None:
-        self.is_popping = False
-        self._failover = failover
+    def __init__(self, sender: Sender, slice_us: int) -> None:
         self._sender = sender
-        self._slice_us = min(MAX_SLICE_US, reply_timeout_us // 2)
+        self._max_slice_us = slice_us
         self._is_queue_busy = False
-        self._undo: Words | None = None  # of the last call
         self._began_at = 0
         self._ends_at: int | None = None
 
     def execute(self, command: BlockingCommand) -> Steps[Any]:
-        """Returns the command's reply; raises `NoRouteError` if `Failover.cancel` ends the wait."""
-        failover = self._failover
-        self._undo, self._began_at = None, failover.now
-        self._ends_at = failover.now + command.timeout_us if command.timeout_us else None
-        try:
-            return (yield from self._read(command) if command.is_read else self._take(command))
-        except (NoRouteError, NotExecutedError, OutcomeUnknownError):
-            self.is_popping = False
-            raise
-
-    def put_back(self) -> Steps[Any]:
-        """Undoes the last call if it has popped; raises `NoRouteError` if it then has no effect."""
-        undo, self._undo = self._undo, None
-        if undo is not None:
-            reply = yield from self._sender.undo(undo)
-            if isinstance(reply, Exception):
-                raise OutcomeUnknownError(f"what was popped from {undo[1]!r} is lost: {reply}")
-        raise NoRouteError(_CANCELLED)
+        """Returns the reply; None at the timeout. A cancellation raises `NoRouteError`."""
+        self._began_at = now = self._sender.now
+        self._ends_at = now + command.timeout_us if command.timeout_us else None
+        return self._read(command) if command.is_read else self._take(command)
 
     def _take(self, command: BlockingCommand) -> Steps[Any]:
         is_empty = False
         if self._is_queue_busy:
             reply = yield from self._attempt(command, command.words)
-            if reply is not None:
+            if value_of(reply) is not None:
                 return reply
             is_empty, self._is_queue_busy = True, False
         while not (is_empty and self._is_over):
-            turn = yield from self._wait(self._await(command), may_end=is_empty)
-            if turn == _UNBLOCKED:
+            reply = yield from self._wait(partial(self._await_at, command), may_end=is_empty)
+            if (turn := value_of(reply)) == _UNBLOCKED:
                 return None
-            if isinstance(turn, Exception):
-                return (yield from self._own_error(command, turn))
+            if is_error(turn):
+                return (yield from self._own_error(command, reply))
             if turn is not None:
-                is_quick = self._failover.now - self._began_at < BUSY_QUEUE_US
-                attempt = [b"QUORATE.ATTEMPT", b"%d" % turn, *command.words]
-                if (reply := (yield from self._attempt(command, attempt))) is not None:
-                    self._is_queue_busy = is_quick and not isinstance(reply, Exception)
+                is_quick = self._sender.now - self._began_at < BUSY_QUEUE_US
+                reply = yield from self._attempt(command, [ATTEMPT, b"%d" % turn, *command.words])
+                if (value := value_of(reply)) is not None:
+                    self._is_queue_busy = is_quick and not is_error(value)
                     return reply
             is_empty = True
         return None
 
     def _attempt(self, command: BlockingCommand, attempt: Words) -> Steps[Any]:
-        self._check_cancelled()
-        self.is_popping = command.is_pop
-        reply = yield from self._sender.attempt(attempt)
-        if command.is_pop:
-            if isinstance(reply, list):
-                self._undo = command.undo(reply)
-            if self._failover.is_cancelled:
-                yield from self.put_back()
-        self.is_popping = False
-        return reply
+        sender = self._sender
+        if sender.cancelled_at is None:
+            reply = yield from sender.attempt(attempt, is_pop=command.is_pop)
+            if not self._is_cancelled or not command.is_pop:
+                return reply
+            if (undo := undo_of(command.words, value_of(reply))) is not None:
+                yield from sender.undo(undo)
+        raise NoRouteError(CANCELLED)
 
     def _read(self, command: BlockingCommand) -> Steps[Any]:
-        words, is_empty = list(command.words), False
-        if b"$" in words:  # it would mean another id in each slice
-            fixed = yield from self._wait(self._await(command), may_end=False)
-            if isinstance(fixed, Exception):
-                return (yield from self._own_error(command, fixed))
+        is_empty = False
+        if b"$" in command.words:  # it would mean another id in each slice
+            reply = yield from self._wait(partial(self._await_at, command), may_end=False)
+            if is_error(fixed := value_of(reply)):
+                return (yield from self._own_error(command, reply))
             if isinstance(fixed, list):
-                words = fixed
+                command = msgspec.structs.replace(command, words=fixed)
         while not (is_empty and self._is_over):
-            words[command.timeout_at] = self._slice_ms()
-            if (reply := (yield from self._wait(list(words), may_end=is_empty))) is not None:
+            reply = yield from self._wait(partial(self._read_at, command), may_end=is_empty)
+            if value_of(reply) is not None:
                 return reply
             is_empty = True
         return None
 
-    def _own_error(self, command: BlockingCommand, error: Exception) -> Steps[Any]:
+    def _own_error(self, command: BlockingCommand, error: object) -> Steps[Any]:
         """Lets a cluster of an earlier level refuse the program's command, not `QUORATE.AWAIT`."""
-        if "unknown command" not in str(error):
+        if "unknown command" not in str(value_of(error)):
             return error
-        return (yield from self._sender.attempt(command.words))
+        return (yield from self._attempt(command, command.words))
 
     # ------------------------------------------------------------------ slices
 
-    def _wait(self, request: Words, *, may_end: bool) -> Steps[Any]:
-        """Sends one slice. Returns None if the command has found nothing at some instant.
+    def _wait(self, slice_at: Callable[[int], tuple[Words, int]], *, may_end: bool) -> Steps[Any]:
+        """Sends one slice. Its reply is nil if the command has found nothing at some instant.
 
         Args:
-            request: a read that waits.
             may_end: whether the command has found nothing before, so that nil is a true reply. Then
-                a failure ends this slice, and the command's timeout ends the search for a node.
+                the command's timeout ends the search for a node.
         """
-        failover = self._failover
-        failover.deadline = self._ends_at if may_end else None
+        request = self._sender.request([[]], Repeat.FREELY)
+        request.is_private, request.slice_at = True, slice_at
+        request.gives_up_at = self._ends_at if may_end else None
         try:
-            return (yield from self._send_slice(request, may_end=may_end))
+            (reply,) = yield from self._sender.send(request)
         except NoRouteError as failure:
-            if may_end and self._is_over and not failover.is_cancelled and not failure.refusal:
+            if may_end and self._is_over and not self._is_cancelled and not failure.refusal:
                 return None
             raise
-        finally:
-            failover.deadline = None
+        return reply
 
-    def _send_slice(self, request: Words, *, may_end: bool) -> Steps[Any]:
-        while True:
-            self._check_cancelled()
-            result = yield from self._sender.exchange([request])
-            reply = result.failure or result.replies[0]
-            if result.is_refusal:
-                raise NoRouteError(str(reply), reply)
-            self._check_cancelled()
-            if result.failure is None and not is_busy(reply):
-                self._failover.note_progress()
-                return reply
-            yield from self._failover.move_on(reply)
-            if may_end:
-                return None
+    def _await_at(self, command: BlockingCommand, now: int) -> tuple[Words, int]:
+        waited, slice_ms = b"%d" % ((now - self._began_at) // 1000), self._slice_ms(now)
+        return [b"QUORATE.AWAIT", waited, b"%d" % slice_ms, *command.words], slice_ms * 1000
 
-    def _await(self, command: BlockingCommand) -> Words:
-        waited_ms = (self._failover.now - self._began_at) // 1000
-        return [b"QUORATE.AWAIT", b"%d" % waited_ms, self._slice_ms(), *command.words]
+    def _read_at(self, command: BlockingCommand, now: int) -> tuple[Words, int]:
+        words, slice_ms = list(command.words), self._slice_ms(now)
+        words[command.timeout_at] = b"%d" % slice_ms
+        return words, slice_ms * 1000
 
-    def _slice_ms(self) -> bytes:
-        slice_us = self._slice_us
-        if (timeout_us := self._failover.timeout_us) is not None:
+    def _slice_ms(self, now: int) -> int:
+        slice_us = self._max_slice_us
+        if (timeout_us := self._sender.timeout_us) is not None:
             # A slice that fails counts as part of the outage. Most of the time must be left then.
             slice_us = min(slice_us, max(MIN_SLICE_US, timeout_us // 4))
         if self._ends_at is not None:
-            slice_us = min(slice_us, self._ends_at - self._failover.now)
-        return b"%d" % max(1, -(-slice_us // 1000))
+            slice_us = min(slice_us, self._ends_at - now)
+        return max(1, -(-slice_us // 1000))
 
     @property
     def _is_over(self) -> bool:
-        return self._ends_at is not None and self._failover.now >= self._ends_at
+        return self._ends_at is not None and self._sender.now >= self._ends_at
 
-    def _check_cancelled(self) -> None:
-        if self._failover.is_cancelled:
-            raise NoRouteError(_CANCELLED)
+    @property
+    def _is_cancelled(self) -> bool:
+        return self._sender.cancelled_at is not None

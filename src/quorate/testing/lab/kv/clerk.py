@@ -15,9 +15,9 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from quorate.client.core.clerk.core import ClerkCore
-from quorate.client.core.clerk.link import IDENTITY_QUERY, LEADER_QUERY
 from quorate.client.core.clerk.operations import Operation, append, get, put
-from quorate.client.core.clerk.requests import Arguments, Ticket
+from quorate.client.core.engine.interface import Arguments, Ticket
+from quorate.client.core.engine.states import IDENTITY_QUERY, LEADER_QUERY
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.settings import ClerkSettings
 from quorate.codec.origin import Origin, identity_reply

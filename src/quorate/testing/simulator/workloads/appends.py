@@ -37,7 +37,7 @@ from quorate.testing.simulator.workloads.base import (
     Workload,
     value_at,
 )
-from quorate.testing.simulator.workloads.client_drivers import ClerkDriver
+from quorate.testing.simulator.workloads.client_drivers import SimulatedDriver
 from quorate.wire.resp_client import encode_command
 
 LARGEST_VALUE_BYTES = 40_000
@@ -130,7 +130,7 @@ class _ClerkClient:
         self._settings = settings
         self._concurrency = concurrency
         core = ClerkCore(servers, self._rng, settings.clerk)
-        self._driver = ClerkDriver(core, dial=dial, timers=self._scheduler)
+        self._driver = SimulatedDriver(core, dial=dial, timers=self._scheduler)
         self._stopped = False
 
     @property

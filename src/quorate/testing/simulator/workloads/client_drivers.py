@@ -1,56 +1,77 @@
-"""The simulated drivers of production's two client cores: their connections and their timers.
+"""The simulated driver of production's client cores: their connections and their timers.
 
-`ClerkDriver` drives the core of a Clerk. `RedisLink` carries out the steps of
-`client.core.pipelines`, the core of `quorate.Redis`. Besides the faults of the run, it loses
-replies, and lets requests arrive long after their sender has abandoned the connection.
+Besides the faults of the run, the links of `core.pipelines` have *mishaps*: they lose replies, and
+requests arrive long after their sender has abandoned the connection.
 """
 
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Generic, TypeVar
 
-from quorate.client.core.clerk.core import ClerkCore
-from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.clerk.ready import Connect
-from quorate.client.core.clerk.requests import Ticket
-from quorate.client.core.pipelines.steps import (
-    Exchange,
-    Listen,
-    OpenLink,
-    Pause,
-    Step,
-    StepResult,
-    Words,
-)
-from quorate.protocol.replies import ErrorReply
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.interface import Arguments, Connect, Core, DriverCall, Ticket
+from quorate.client.core.engine.route import KnownCluster, Profile, Route
+from quorate.client.core.pipelines.caller import RedisCaller, SharedLinks
+from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.subscriber import SubscriberCore
+from quorate.client.core.pipelines.waiting import slice_for
+from quorate.client.core.settings import ClerkSettings
 from quorate.testing.simulator.machines.network import Dial
 from quorate.testing.simulator.machines.process import Timers
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command, encode_commands
 
-# ---------------------------------------------------------------------- a Clerk
-
+CoreT = TypeVar("CoreT", bound=Core)
 OnResult = Callable[[Any], None]
-"""Receives the result of an operation, or its `ClerkError`."""
+"""Receives the result of a call, or its error."""
 
 
-class ClerkDriver:
-    """Executes operations that do not wait, any number at a time."""
+class SimulatedDriver(Generic[CoreT]):
+    """A `CoreDriver` on the simulated network."""
 
-    def __init__(self, core: ClerkCore, *, dial: Dial, timers: Timers) -> None:
-        self._core = core
+    def __init__(
+        self, core: CoreT, *, dial: Dial, timers: Timers, client: "SimulatedLinks | None" = None
+    ) -> None:
+        self.core = core
+        self.on_turn: Callable[[], None] = lambda: None
         self._dial = dial
         self._timers = timers
-        self._links: dict[int, _ClerkLink] = {}
-        self._pending: dict[Ticket, OnResult] = {}
+        self._client = client
+        self._links: dict[int, _Socket] = {}
+        self._pending: dict[Ticket, DriverCall] = {}
         self._timer = 0
 
     @property
     def is_idle(self) -> bool:
-        return not self._pending
+        return not self._pending and not self.core.is_putting_back
 
-    def call(self, operation: Operation[Any], deadline: int | None, on_result: OnResult) -> None:
-        self._pending[self._core.call(operation, self._timers.now, deadline)] = on_result
+    @property
+    def dialed_at(self) -> int:
+        """When the oldest of its connections was begun."""
+        return min((link.dialed_at for link in self._links.values()), default=0)
+
+    def call(self, request: object, deadline: int | None, on_result: OnResult) -> None:
+        self.submit(DriverCall(request, deadline, on_result))
+
+    def submit(self, call: DriverCall) -> None:
+        core: Any = self.core
+        call.ticket = ticket = core.call(call.request, self._timers.now, call.deadline)
+        self._pending[ticket] = call
+        self._drain()
+
+    def abandon(self, call: DriverCall) -> None:
+        core: Any = self.core
+        call.on_result = None
+        if call.outcome is None and call.ticket is not None:
+            del self._pending[call.ticket]
+            core.abandon(call.ticket, self._timers.now)
+        elif call.outcome is not None and call.outcome.reply is not None:
+            core.put_back(call.request, call.outcome.reply, self._timers.now)
+        self._drain()
+
+    def post(self, action: Callable[[CoreT, int], object]) -> None:
+        action(self.core, self._timers.now)
         self._drain()
 
     def break_connections(self) -> None:
@@ -58,19 +79,32 @@ class ClerkDriver:
             link.stream.close()
 
     def _drain(self) -> None:
-        ready = self._core.take_ready()
+        ready, client = self.core.take_ready(), self._client
         for number in ready.disconnect:
             self._links.pop(number).close()
         for connect in ready.connect:
-            self._links[connect.number] = _ClerkLink(self, connect, self._dial)
+            parser = ReplyParser() if client is None else client.new_parser()
+            self._links[connect.number] = _Socket(self, connect, self._dial, parser)
+            self._links[connect.number].dialed_at = self._timers.now
         for number, requests in ready.requests.items():
-            self._links[number].stream.send_to_server(encode_commands(requests))
-        for outcome in ready.outcomes:
-            self._pending.pop(outcome.ticket)(outcome.result)
+            link = self._links[number]
+            if client is not None and client.delays(requests, link.server):
+                link.stream.close()
+            else:
+                link.stream.send_to_server(encode_commands(requests))
+        ended = [(self._pending.pop(outcome.ticket), outcome) for outcome in ready.outcomes]
+        for call, outcome in ended:
+            call.outcome = outcome
+        for call, outcome in ended:
+            if call.on_result is not None:
+                call.on_result(outcome.result)
         self._set_timer()
+        if client is not None:
+            client.note_use(self, is_used=bool(self._links) or not self.is_idle)
+        self.on_turn()
 
     def _set_timer(self) -> None:
-        due = self._core.deadline()
+        due = self.core.deadline()
         if due is None or (self._timer and self._timer <= due):
             return
         self._timer = due
@@ -81,36 +115,43 @@ class ClerkDriver:
             self._timer = 0
             for number, link in self._links.items():
                 if link.take_progress():
-                    self._core.progressed(number, self._timers.now)
-            self._core.wake(self._timers.now)
+                    self.core.progressed(number, self._timers.now)
+            self.core.wake(self._timers.now)
             self._drain()
 
     # ------------------------------------------------------------------ called by its links
 
     def link_connected(self, number: int) -> None:
-        self._core.connected(number, self._timers.now)
+        self.core.connected(number, self._timers.now)
         self._drain()
 
     def link_received(self, number: int, replies: list[ReceivedReply]) -> None:
+        if replies and self._client is not None and self._client.draw_mishap():
+            self.link_lost(number)
+            return
         self._links[number].take_progress()  # it is reported here, not when the timer is due
-        self._core.progressed(number, self._timers.now)
+        self.core.progressed(number, self._timers.now)
         for reply in replies:
-            self._core.received(number, reply, self._timers.now)
+            self.core.received(number, reply, self._timers.now)
         self._drain()
 
     def link_lost(self, number: int) -> None:
-        self._core.connection_lost(number, self._timers.now)
+        self.core.connection_lost(number, self._timers.now)
         self._drain()
 
 
-class _ClerkLink:
-    """One connection of a Clerk."""
+class _Socket:
+    """One connection of a core."""
 
-    def __init__(self, driver: ClerkDriver, connect: Connect, dial: Dial) -> None:
+    def __init__(
+        self, driver: SimulatedDriver[Any], connect: Connect, dial: Dial, parser: ReplyParser
+    ) -> None:
+        self.server = connect.server
+        self.dialed_at = 0
         self._number = connect.number
-        self._driver: ClerkDriver | None = driver
+        self._driver: SimulatedDriver[Any] | None = driver
         self._arrived_bytes = 0
-        self._replies = ReplyParser()
+        self._replies = parser
         self.stream = dial(connect.server, self)
 
     def take_progress(self) -> bool:
@@ -119,7 +160,7 @@ class _ClerkLink:
         return self._arrived_bytes > before
 
     def close(self) -> None:
-        """Closes the connection, and reports no further events to the Clerk."""
+        """Closes the connection, and reports no further events to the core."""
         self._driver = None
         self.stream.close()
 
@@ -136,158 +177,84 @@ class _ClerkLink:
             self._driver.link_lost(self._number)
 
 
-# ---------------------------------------------------------------------- quorate.Redis
+# ---------------------------------------------------------------------- the links of a client
 
 _MISHAPS = (0.0, 0.03, 0.15)
-"""The share of exchanges that lose their replies, and the share that arrive late."""
+"""The share of replies that are lost, and the share of requests that arrive late."""
 _TIMEOUTS_US = (200_000, 1_000_000, 5_000_000)
+_MAX_BATCHES = (1, 1, 4)
 
-Done = Callable[[StepResult], None]
+SimulatedCaller = RedisCaller[SimulatedDriver[CommandLink]]
 
 
-class RedisLink:
-    """Carries out one step at a time."""
+def draw_route(cluster: KnownCluster, rng: random.Random) -> Route:
+    settings = ClerkSettings(reply_timeout_us=rng.choice(_TIMEOUTS_US), backoff_max_us=250_000)
+    return Route(cluster, ClusterPin(), settings, follows_leader=rng.choice((False, False, True)))
 
-    def __init__(self, *, dial: Dial, scheduler: Timers, rng: random.Random) -> None:
+
+class SimulatedLinks:
+    """Makes the callers and subscribers of one client, and draws their mishaps."""
+
+    def __init__(self, route: Route, *, dial: Dial, timers: Timers, rng: random.Random) -> None:
         self.mishaps = rng.choice(_MISHAPS)
-        """The probability of a lost reply, and of a late request."""
         self.late = 0
         """How many requests have yet to arrive."""
-        self.timeout_us = rng.choice(_TIMEOUTS_US)
-        """How long it waits for a connection or a reply."""
+        self.new_parser: Callable[[], Any] = ReplyParser
+        self.shared = SharedLinks(self._new_link)
+        self._route = route
         self._dial = dial
-        self._scheduler = scheduler
+        self._timers = timers
         self._rng = rng
-        self._socket: _Socket | None = None
-        self._result = StepResult()
-        self._awaited = 0
-        self._done: Done | None = None
+        self._max_batches = rng.choice(_MAX_BATCHES)
+        self._used: dict[SimulatedDriver[Any], None] = {}
 
-    @property
-    def is_linked(self) -> bool:
-        """Whether it has a link, which the server may have ended."""
-        return self._socket is not None
+    def new_caller(self, timeout_us: int | None) -> SimulatedCaller:
+        slice_us = slice_for(self._route.settings)
+        state = ClientState(self._route.profile, timeout_us, slice_us=slice_us)
+        return RedisCaller(state, self.shared)
 
-    def carry_out(self, step: Step | Listen, done: Done) -> None:
-        """Begins a step; `done` is called later, unless `drop` comes first."""
-        if isinstance(step, OpenLink):
-            self.drop()
-        self._done, self._result = done, StepResult()
-        match step:
-            case Pause(duration_us):
-                self._end_after(duration_us, None)
-            case OpenLink(address):
-                self._socket = _Socket(self, address, self._dial)
-                self._end_after(self.timeout_us, "no connection")
-            case Exchange(commands):
-                self._exchange(commands)
-            case Listen(commands, timeout_us):
-                self._listen(commands, timeout_us)
+    def new_subscriber(self) -> SimulatedDriver[SubscriberCore]:
+        return self.drive(SubscriberCore(self._route, self._rng, None))
 
-    def drop(self) -> None:
-        """Closes the link, and abandons the present step."""
-        socket, self._socket, self._done = self._socket, None, None
-        if socket is not None:
-            socket.stream.close()
+    def drive(self, core: CoreT) -> SimulatedDriver[CoreT]:
+        return SimulatedDriver(core, dial=self._dial, timers=self._timers, client=self)
 
-    def break_connection(self) -> None:
-        if self._socket is not None:
-            self._socket.stream.close()
+    def break_connections(self) -> None:
+        for driver in list(self._used):
+            driver.break_connections()
 
-    def _exchange(self, commands: list[Words]) -> None:
-        socket = self._socket
-        if socket is None or socket.is_lost:
-            self._end_after(1, "the node has ended the connection")
-            return
-        self._result.is_sent, self._awaited = True, len(commands)
-        if self._rng.random() < self.mishaps:
-            self.late += 1
-            deliver_late(
-                [tuple(words) for words in commands],
-                socket.address,
-                self._count_arrival,
-                dial=self._dial,
-                scheduler=self._scheduler,
-                delay_us=draw_delay_us(self._rng),
-            )
-            socket.stream.close()
+    def _new_link(self, profile: Profile) -> SimulatedDriver[CommandLink]:
+        route = self._route._replace(profile=profile)
+        return self.drive(CommandLink(route, self._rng, self._max_batches))
+
+    # ------------------------------------------------------------------ called by its drivers
+
+    def note_use(self, driver: SimulatedDriver[Any], *, is_used: bool) -> None:
+        if is_used:
+            self._used[driver] = None
         else:
-            socket.stream.send_to_server(encode_commands(commands))
-        self._end_after(self.timeout_us, "no reply")
+            self._used.pop(driver, None)
 
-    def _listen(self, commands: list[Words], timeout_us: int) -> None:
-        socket = self._socket
-        if socket is None or socket.is_lost:
-            self._end_after(1, "the node has ended the connection")
-            return
-        self._awaited = 1
-        if commands:
-            socket.stream.send_to_server(encode_commands(commands))
-        self._end_after(timeout_us, None)
+    def draw_mishap(self) -> bool:
+        return self._rng.random() < self.mishaps
+
+    def delays(self, requests: list[Arguments], server: str) -> bool:
+        """Returns whether the requests arrive late, on a connection of their own."""
+        if requests[0][0].endswith(b"SUBSCRIBE") or not self.draw_mishap():
+            return False
+        self.late += 1
+        deliver_late(
+            [*requests],
+            server,
+            self._count_arrival,
+            dial=self._dial,
+            scheduler=self._timers,
+            delay_us=draw_delay_us(self._rng),
+        )
+        return True
 
     def _count_arrival(self, _replies: list[ReceivedReply]) -> None:
         self.late -= 1
-
-    def _end_after(self, duration_us: int, failure: str | None) -> None:
-        self._scheduler.after(duration_us, partial(self._end, self._result, failure))
-
-    def _end(self, result: StepResult, failure: str | None) -> None:
-        done = self._done
-        if done is None or result is not self._result:
-            return
-        self._done, self._awaited = None, 0
-        if failure is not None:
-            result.failure = OSError(failure)
-            self.drop()
-        result.now = self._scheduler.now
-        done(result)
-
-    # ------------------------------------------------------------------ called by its sockets
-
-    def connected(self, socket: "_Socket") -> None:
-        if socket is self._socket:
-            socket.is_open = True
-            self._end(self._result, None)
-
-    def received(self, socket: "_Socket", replies: list[ReceivedReply]) -> None:
-        if socket is not self._socket or not replies:
-            return
-        if self._rng.random() < self.mishaps:
-            self._end(self._result, "the reply was lost")
-            return
-        self._result.replies += map(_with_exceptions, replies)
-        if 0 < self._awaited <= len(self._result.replies):
-            self._end(self._result, None)
-
-    def lost(self, socket: "_Socket") -> None:
-        if socket is self._socket and (self._awaited or not socket.is_open):
-            self._end(self._result, "the connection was lost")
-
-
-class _Socket:
-    def __init__(self, link: RedisLink, address: str, dial: Dial) -> None:
-        self.address = address
-        self.is_open = False
-        self.is_lost = False
-        self._link = link
-        self._parser = ReplyParser()
-        self.stream = dial(address, self)
-
-    def connected(self) -> None:
-        self._link.connected(self)
-
-    def data_received(self, data: bytes) -> None:
-        self._link.received(self, self._parser.receive(data))
-
-    def connection_lost(self) -> None:
-        self.is_lost = True
-        self._link.lost(self)
-
-
-def _with_exceptions(reply: ReceivedReply) -> Any:  # noqa: ANN401 - a reply
-    if isinstance(reply, list):
-        return [_with_exceptions(each) for each in reply]
-    return Exception(str(reply)) if isinstance(reply, ErrorReply) else reply
 
 
 # ---------------------------------------------------------------------- late requests

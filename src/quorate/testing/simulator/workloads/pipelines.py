@@ -13,10 +13,9 @@ from typing import Any
 
 import msgspec
 
+from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import StepResult, Steps, Words
+from quorate.client.core.pipelines.requests import Words
 from quorate.codec.batch import Submission, SubmissionOutcomes, decode_batch
 from quorate.kv.errors import out_of_memory
 from quorate.kv.formats.reply_encoding import encode_reply
@@ -42,9 +41,9 @@ from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.appends import random_key
 from quorate.testing.simulator.workloads.base import Workload, value_at
-from quorate.testing.simulator.workloads.client_drivers import RedisLink
+from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks, draw_route
 
-_CLIENTS = 2
+_CLIENTS = 3  # so that two can wait for the batch of a third, and are merged
 _PAUSE_US = 100_000
 
 _RETRY_TIMEOUTS_US = (1_000, 300_000, 3_000_000, None)
@@ -57,7 +56,7 @@ _NO_ROOM = encode_reply(ErrorReply("OOM", out_of_memory().text))
 
 
 class PipelineWorkload(Workload):
-    """The connections of one process, which share what they know of the cluster, and sessions."""
+    """The connections of one pool, which share a link and its batches."""
 
     name = "redis"
 
@@ -66,7 +65,8 @@ class PipelineWorkload(Workload):
     ) -> None:
         super().__init__(cluster, dial, options)
         self.history = history
-        self.known_cluster = KnownCluster(tuple(cluster.addresses))
+        route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
+        self.links = SimulatedLinks(route, dial=self.dial, timers=self.scheduler, rng=self.rng)
         self.calls: list[_Batch] = []
         self.clients = {f"redis-{n}": _PipeliningClient(self, n) for n in range(_CLIENTS)}
 
@@ -110,17 +110,17 @@ class _PipeliningClient:
         self._rng = rng = random.Random(f"redis client {number} of {workload.options.seed}")
         self._pause_us = _PAUSE_US + workload.options.extra_pause_us
         self._cancellations = rng.choice(_CANCELLATIONS)
-        self._state = ClientState(workload.known_cluster, rng.choice(_RETRY_TIMEOUTS_US), rng)
-        self._link = RedisLink(dial=workload.dial, scheduler=workload.scheduler, rng=rng)
+        self._links = workload.links
+        self._caller = workload.links.new_caller(rng.choice(_RETRY_TIMEOUTS_US))
         self._writers = 0
         self._writer = self._new_writer()
         self._calls = workload.calls
-        self._steps: Steps[list[Any]] | None = None
+        self._call: _Batch | None = None
         self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return self._steps is None and not self._link.late
+        return self._call is None and not self._links.late
 
     def start(self) -> None:
         if self._stopped:
@@ -136,10 +136,10 @@ class _PipeliningClient:
 
     def stop(self) -> None:
         self._stopped = True
-        self._link.mishaps = 0.0
+        self._links.mishaps = 0.0
 
     def break_connection(self) -> None:
-        self._link.break_connection()
+        self._links.break_connections()
 
     # ------------------------------------------------------------------ the program
 
@@ -196,11 +196,11 @@ class _PipeliningClient:
         match operation, reply:
             case RecordedAppend(), int(length):
                 self._history.acknowledged(operation, length, now)
-            case RecordedAppend(), Exception():
+            case RecordedAppend(), ErrorReply():
                 self._history.not_executed(operation, now)
             case RecordedRead(), bytes() | None:
                 self._history.answered(operation, reply or b"", now)
-            case RecordedRead(), Exception():
+            case RecordedRead(), ErrorReply():
                 pass
             case _:
                 raise AssertionError(f"{operation} was answered {reply!r}")
@@ -213,39 +213,34 @@ class _PipeliningClient:
     def _execute(
         self, call: _Batch, commands: list[Words], then: Callable[[list[Any]], None]
     ) -> None:
-        now = self._scheduler.now
-        self._steps = steps = self._state.call(commands, now, is_linked=self._link.is_linked)
+        self._call = call
         if self._rng.random() < self._cancellations:
             delay_us = self._rng.randrange(1, _CANCELLED_WITHIN_US)
-            self._scheduler.after(delay_us, partial(self._cancel, call, steps))
-        self._advance(call, then, None)
+            self._scheduler.after(delay_us, partial(self._cancel, call))
+        self._caller.start(commands, self._scheduler.now, partial(self._end, call, then))
 
-    def _advance(
-        self, call: _Batch, then: Callable[[list[Any]], None], result: StepResult | None
+    def _end(
+        self, call: _Batch, then: Callable[[list[Any]], None], result: list[Any] | Exception
     ) -> None:
-        assert self._steps is not None
-        try:
-            step = next(self._steps) if result is None else self._steps.send(result)
-        except StopIteration as end:
-            self._steps = None
-            then(end.value)
-        except NotExecutedError:
-            self._fail(call, "not executed")
-        except OutcomeUnknownError:
-            self._fail(call, "unknown")
-        else:
-            self._link.carry_out(step, partial(self._advance, call, then))
+        self._call = None
+        match result:
+            case NotExecutedError():
+                self._fail(call, "not executed")
+            case OutcomeUnknownError():
+                self._fail(call, "unknown")
+            case Exception():
+                raise result
+            case _:
+                then(result)
 
-    def _cancel(self, call: _Batch, steps: Steps[list[Any]]) -> None:
-        if steps is self._steps:
-            steps.close()
+    def _cancel(self, call: _Batch) -> None:
+        if call is self._call:
+            self._call = None
             self._fail(call, "cancelled")
 
     def _fail(self, call: _Batch, outcome: str) -> None:
         self._counts[outcome] += 1
-        self._steps = None
-        self._link.drop()
-        self._state.drop_queue()
+        self._caller.leave()
         note = self._history.not_executed if outcome == "not executed" else self._history.unknown
         for append in call.appends:
             note(append, self._scheduler.now)

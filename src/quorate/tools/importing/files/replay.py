@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 from typing import Any
 
-from quorate.client.core.pipelines.sender import flatten_commands
+from quorate.client.core.pipelines.runs import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
 from quorate.rdb.values import PART_MEMBERS
 from quorate.tools.importing.comparison import scan

@@ -14,7 +14,7 @@ A command that touches any of them is not repeated, and the keys that it writes 
 import sqlite3
 from typing import Any, NamedTuple
 
-from quorate.client.core.pipelines.sender import flatten_commands
+from quorate.client.core.pipelines.runs import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
 from quorate.protocol.doubles import parse_double
 from quorate.tools.importing.deadlines import HeldDeadlines

@@ -13,7 +13,9 @@ from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import integer
 from quorate.client.core.clerk.transactions import TransactionRun
-from quorate.client.core.clerk.waiting import WaitingStates, result_of
+from quorate.client.core.clerk.waiting import result_of
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.client.core.errors import (
     ClerkError,
     CommandError,
@@ -29,8 +31,7 @@ from quorate.client.core.errors import (
     UnavailableError,
     error_of,
 )
-from quorate.client.core.outages import OutageWatch
-from quorate.client.core.pipelines.steps import StepResult, Steps
+from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NumberedWrite
 from quorate.testing.simulator.machines.process import ClientProcess
@@ -38,7 +39,11 @@ from quorate.testing.simulator.machines.scheduler import ServerClock
 from quorate.testing.simulator.settings import draw_client_settings
 from quorate.testing.simulator.violations import HistoryError
 from quorate.testing.simulator.workloads.base import Workload
-from quorate.testing.simulator.workloads.client_drivers import ClerkDriver, OnResult, RedisLink
+from quorate.testing.simulator.workloads.client_drivers import (
+    OnResult,
+    SimulatedDriver,
+    SimulatedLinks,
+)
 
 Result = TypeVar("Result")
 Wait = Callable[[Callable[[object], None]], None]
@@ -137,7 +142,7 @@ _CRASHES = 0.3
 
 
 class SimulatedClerk:
-    """Executes operations and programs. One call at a time may be a blocking command."""
+    """Executes operations and programs."""
 
     def __init__(self, run: CoordinationRun) -> None:
         rng, servers = run.rng, tuple(run.cluster.addresses)
@@ -146,27 +151,16 @@ class SimulatedClerk:
         self.process = process = ClientProcess(run.scheduler, clock, run.dial)
         """Its process, with the clock that its cores see."""
         self._rng = rng
-        self._settings = settings = draw_client_settings(rng, run.options).clerk
+        settings = draw_client_settings(rng, run.options).clerk
         self._timeout_us = rng.choice(_TIMEOUTS_US)
-        self._core = ClerkCore(servers, rng, settings)
-        self._driver = ClerkDriver(self._core, dial=process.dial, timers=process)
-        self._states = WaitingStates(servers, settings, rng, OutageWatch())
-        self._links: list[RedisLink] = []
-        self._has_mishaps = True
-        self._waiting_link = self._new_link()
-
-    def _new_link(self) -> RedisLink:
-        link = RedisLink(dial=self.process.dial, scheduler=self.process, rng=self._rng)
-        link.timeout_us = self._settings.reply_timeout_us
-        link.mishaps *= self._has_mishaps
-        self._links.append(link)
-        return link
+        route = Route(KnownCluster(servers), ClusterPin(), settings)
+        core = ClerkCore(route._replace(follows_leader=True), rng)
+        self._driver = SimulatedDriver(core, dial=process.dial, timers=process)
+        self._links = SimulatedLinks(route, dial=process.dial, timers=process, rng=rng)
 
     def end_mishaps(self) -> None:
         """Loses no more replies, and delays no more requests."""
-        self._has_mishaps = False
-        for link in self._links:
-            link.mishaps = 0.0
+        self._links.mishaps = 0.0
 
     def run(self, program: Program[Any], on_end: Callable[[], None] = lambda: None) -> None:
         self._resume(program, on_end, None)
@@ -183,9 +177,7 @@ class SimulatedClerk:
         elif not isinstance(step, Operation):
             step(resume)
         elif step.waits:
-            state = self._states.prepare(self._core, self._timeout_us / 1e6)
-            steps = state.call([list(step.arguments)], self.process.now, is_linked=False)
-            self._advance_wait(step, steps, resume, None)
+            self._wait(step, resume)
         else:
             self.call(step, self.process.now + self._timeout_us, resume)
 
@@ -193,49 +185,40 @@ class SimulatedClerk:
         """Begins an operation that does not wait."""
         self._driver.call(operation, deadline, on_result)
 
-    def _advance_wait(
-        self,
-        operation: Operation[Any],
-        steps: Steps[list[Any]],
-        on_result: OnResult,
-        result: StepResult | None,
-    ) -> None:
-        try:
-            step = next(steps) if result is None else steps.send(result)
-        except StopIteration as end:
-            (reply,) = end.value
-            outcome = _error(reply) if isinstance(reply, Exception) else result_of(operation, reply)
-        except ClerkError as error:
-            outcome = error
-        else:
-            again = partial(self._advance_wait, operation, steps, on_result)
-            self._waiting_link.carry_out(step, again)
-            return
-        self._waiting_link.drop()
-        on_result(outcome)
+    def _wait(self, operation: Operation[Any], on_result: OnResult) -> None:
+        def end(result: list[Any] | Exception) -> None:
+            caller.leave()
+            reply = result if isinstance(result, Exception) else result[0]
+            on_result(_error_in(reply) or result_of(operation, reply))
+
+        caller = self._links.new_caller(self._timeout_us)
+        caller.start([list(operation.arguments)], self.process.now, end)
 
     def subscribe(self, channel: bytes, receive: Callable[[object], None]) -> None:
-        """Passes on what `SubscriberState.take` returns. A `ClerkError` ends the subscription."""
-        state = self._states.prepare(self._core, None).new_subscriber()
-        request = state.submit([b"SUBSCRIBE", channel])
-        steps, link = state.run(self.process.now), self._new_link()
+        """Passes on what `SubscriberCore.take` returns. A `ClerkError` ends the subscription."""
+        driver = self._links.new_subscriber()
+        request = SubscriberRequest.of([b"SUBSCRIBE", channel])
 
-        def advance(result: StepResult | None) -> None:
-            step = next(steps) if result is None else steps.send(result)
-            while state.has_unread or request.failure is not None:
-                if isinstance(item := request.failure or state.take(), Exception):
-                    link.drop()
-                    receive(_error(item))
+        def read() -> None:
+            while driver.core.has_unread or request.failure is not None:
+                item = request.failure or driver.core.take()
+                if (error := _error_in(item)) is not None:
+                    driver.on_turn = lambda: None
+                    driver.post(SubscriberCore.close)
+                    receive(error)
                     return
                 receive(item)
-            link.carry_out(step, advance)
 
-        advance(None)
+        driver.on_turn = read
+        driver.post(lambda core, now: core.submit(request, now))
 
 
-def _error(reply: Exception) -> ClerkError:
-    code, _, text = str(reply).partition(" ")
-    return reply if isinstance(reply, ClerkError) else error_of(ErrorReply(code, text))
+def _error_in(reply: object) -> ClerkError | None:
+    if isinstance(reply, ClerkError):
+        return reply
+    if isinstance(reply, Exception):
+        raise reply
+    return error_of(reply) if isinstance(reply, ErrorReply) else None
 
 
 class CrashingClient(ABC):

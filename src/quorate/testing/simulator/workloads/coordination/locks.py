@@ -11,7 +11,6 @@ from itertools import count, permutations
 
 import msgspec
 
-from quorate.client.core.clerk.deadlines import deadline_after
 from quorate.client.core.clerk.transactions import TransactionRun, read_types
 from quorate.client.core.coordination.contender import Contender, ContenderState, LockTerms
 from quorate.client.core.coordination.keeper import (
@@ -32,6 +31,7 @@ from quorate.client.core.coordination.scripts import (
     read_leader,
     requirement,
 )
+from quorate.client.core.engine.deadlines import deadline_after
 from quorate.client.core.errors import ClerkError, LockLostError, LockTimeoutError, OutOfMemoryError
 from quorate.kv.reads import read
 from quorate.node.node import Node

@@ -1,27 +1,29 @@
 """Clients on the core that `quorate.Redis` and the Clerks use for waits and subscriptions.
 
-They retry after each node's failure. So only a session that has lost a reply, or a cancellation
-during a long outage, leaves an outcome unknown; the program is then told.
+They retry after each node's failure. So only a session that has lost a reply leaves
+an outcome unknown; the program is then told.
 """
 
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import (
     NotExecutedError,
-    OutcomeUnknownError,
     ReplyLostError,
     SessionExpiredError,
 )
-from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.known_cluster import KnownCluster
-from quorate.client.core.pipelines.steps import OpenLink, StepResult, Steps
-from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberState, SubscriberSteps
+from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US
+from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberCore, SubscriberRequest
 from quorate.protocol.replies import ErrorReply
 from quorate.testing.simulator.checks.history import NEVER
 from quorate.testing.simulator.violations import HistoryError
-from quorate.testing.simulator.workloads.client_drivers import RedisLink
+from quorate.testing.simulator.workloads.client_drivers import (
+    SimulatedDriver,
+    SimulatedLinks,
+    draw_route,
+)
 from quorate.testing.simulator.workloads.queues.base import (
     PAUSE_US,
     DrawnCall,
@@ -40,8 +42,14 @@ from quorate.testing.simulator.workloads.queues.streams import CREATE_GROUP, Str
 _CANCELLATIONS = (0.0, 0.3)
 """The share of pops that the program cancels if they take long; each client draws one."""
 _CANCELLED_WITHIN_US = (5_000, 50_000, 500_000)
+_POLL_US = 5_000
 _NOT_EXECUTED = ErrorReply("NOTEXECUTED")
 _UNKNOWN = ErrorReply("UNKNOWN")
+
+
+def _draw_links(run: QueueRun, cluster: KnownCluster) -> SimulatedLinks:
+    route = draw_route(cluster, run.rng)
+    return SimulatedLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
 
 
 class SessionClient:
@@ -56,55 +64,46 @@ class SessionClient:
     ) -> None:
         self._run = run
         self._draw_call = draw_call
-        self._link = RedisLink(dial=run.dial, scheduler=run.scheduler, rng=run.rng)
-        self._state = ClientState(cluster, None, run.rng, reply_timeout_us=self._link.timeout_us)
-        self._call: tuple[DrawnCall, Steps[list[Any]]] | None = None
+        self._links = _draw_links(run, cluster)
+        self._caller = self._links.new_caller(None)
+        self._call: DrawnCall | None = None
         self._is_cancelled = False
         self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return self._call is None and not self._link.late
+        return self._call is None and not self._links.late
 
     def start(self) -> None:
         if not self._stopped:
-            call, link = self._draw_call(), self._link
-            words = call.line.encode().split(b" ")
-            self._call = call, self._state.call([words], self._run.now, is_linked=link.is_linked)
-            self._is_cancelled = False
-            self._advance(None)
+            self._call, self._is_cancelled = self._draw_call(), False
+            self._caller.start([self._call.line.encode().split(b" ")], self._run.now, self._ended)
 
     def stop(self) -> None:
         self._stopped = True
-        self._link.mishaps = 0.0
+        self._links.mishaps = 0.0
 
     def break_connection(self) -> None:
-        self._link.break_connection()
+        self._links.break_connections()
 
-    def _advance(self, result: StepResult | None) -> None:
-        assert self._call is not None
-        steps = self._call[1]
-        try:
-            step = next(steps) if result is None else steps.send(result)
-        except StopIteration as end:
-            self._end(end.value[0])
-        except (NotExecutedError, OutcomeUnknownError) as error:
-            self._link.drop()
-            self._end(self._reply_for(error))
+    def _ended(self, result: list[Any] | Exception) -> None:
+        if isinstance(result, Exception):
+            self._caller.leave()
+            self._end(self._reply_for(result))
         else:
-            self._link.carry_out(step, self._advance)
+            self._end(result[0])
 
-    def _reply_for(self, error: NotExecutedError | OutcomeUnknownError) -> ErrorReply:
+    def _reply_for(self, error: Exception) -> ErrorReply:
         if isinstance(error, NotExecutedError):
             return _NOT_EXECUTED
-        if not (self._is_cancelled or isinstance(error, SessionExpiredError | ReplyLostError)):
+        if not isinstance(error, SessionExpiredError | ReplyLostError):
             raise HistoryError(f"a call in a session has ended with {error!r}")
         self._run.counts["unknown outcomes in sessions"] += 1
         return _UNKNOWN
 
     def _end(self, reply: object) -> None:
         assert self._call is not None
-        (call, _), self._call = self._call, None
+        call, self._call = self._call, None
         call.end(reply)
         self._run.scheduler.after(self._run.rng.randrange(1, PAUSE_US), self.start)
 
@@ -119,6 +118,7 @@ class SessionWorker(SessionClient):
         self.sleeps_on: JobQueue | None = None
         """The queue for which it waits without a timeout, if any."""
         self._name = name
+        self._outages = cluster.outages
         self._jobs = jobs
         self._streams = streams
         self._cancellations = run.rng.choice(_CANCELLATIONS)
@@ -128,7 +128,7 @@ class SessionWorker(SessionClient):
 
     @property
     def is_idle(self) -> bool:
-        return super().is_idle or (self.sleeps_on is not None and not self._link.late)
+        return super().is_idle or (self.sleeps_on is not None and not self._links.late)
 
     def cancel(self) -> None:
         """Cancels the present call if it is a pop, as the drivers do."""
@@ -136,14 +136,21 @@ class SessionWorker(SessionClient):
             return
         self._is_cancelled = self._pop.is_abandoned = True
         self.sleeps_on = None
-        self._link.drop()
-        if self._state.is_popping:
+        losses = self._outages.lost_elements
+        if links := self._caller.leave():
             self._run.counts["pops cancelled in flight"] += 1
-            self._state.cancel(self._run.now)
-            self._advance(StepResult.interrupted(self._run.now))
-        else:
-            self._call[1].close()
+        self._await_put_back(links, losses, self._run.now)
+
+    def _await_put_back(self, links: list[SimulatedDriver[Any]], losses: int, since: int) -> None:
+        """Only a reported loss excuses a missing job, or a cluster that has no room for it."""
+        is_done = all(link.is_idle for link in links)
+        if is_done and self._outages.lost_elements == losses:
             self._end(_NOT_EXECUTED)
+        elif is_done or (self._stopped and self._run.now - since > CANCELLED_TIMEOUT_US):
+            self._run.counts["unknown outcomes in sessions"] += 1
+            self._end(_UNKNOWN)
+        else:
+            self._run.scheduler.after(_POLL_US, partial(self._await_put_back, links, losses, since))
 
     def _draw_wait(self) -> DrawnCall:
         rng = self._run.rng
@@ -190,53 +197,48 @@ class SessionSubscriber:
         """The record since the confirmation or the last gap."""
         self._run = run
         self._messages = messages
-        self._client = ClientState(cluster, None, run.rng)
-        self._link = RedisLink(dial=run.dial, scheduler=run.scheduler, rng=run.rng)
+        self._links = _draw_links(run, cluster)
+        self._driver: SimulatedDriver[SubscriberCore] | None = None
         self._topic, self._prefix = messages.draw_topic()
-        self._linked_at = 0
         self._stopped = False
 
     @property
     def is_idle(self) -> bool:
-        return not self._link.late
+        return not self._links.late
 
     def start(self) -> None:
         if not self._stopped:
-            state = self._client.new_subscriber()
-            state.submit([f"{self._prefix}SUBSCRIBE".encode(), self._topic.encode()])
-            self._advance(state, state.run(self._run.now), None)
+            command = [f"{self._prefix}SUBSCRIBE".encode(), self._topic.encode()]
+            self._driver = driver = self._links.new_subscriber()
+            driver.on_turn = self._read
+            driver.post(lambda core, now: core.submit(SubscriberRequest.of(command), now))
 
     def stop(self) -> None:
         self._stopped = True
-        self._link.mishaps = 0.0
+        self._links.mishaps = 0.0
 
     def break_connection(self) -> None:
-        self._link.break_connection()
+        self._links.break_connections()
 
     def close(self) -> None:
         self.subscription = None
-        self._link.drop()
+        driver, self._driver = self._driver, None
+        if driver is not None:
+            driver.post(SubscriberCore.close)
 
-    def _advance(
-        self, state: SubscriberState, steps: SubscriberSteps, result: StepResult | None
-    ) -> None:
-        step = next(steps) if result is None else steps.send(result)
-        while state.has_unread:
-            match state.take():
+    def _read(self) -> None:
+        while (driver := self._driver) is not None and driver.core.has_unread:
+            match driver.core.take():
                 case [b"message" | b"pmessage", *_, bytes(number)]:
                     self._messages.receive(self.subscription, number)
                 case MessageGap() | [b"subscribe" | b"psubscribe", _, 1]:
-                    self._begin_record()
+                    self._begin_record(driver.dialed_at)
                 case error:
                     assert isinstance(error, NotExecutedError) or self._run.is_refusal(error), error
                     self.close()
                     self._run.scheduler.after(PAUSE_US, self.start)
-                    return
-        if isinstance(step, OpenLink):
-            self._linked_at = self._run.now
-        self._link.carry_out(step, partial(self._advance, state, steps))
 
-    def _begin_record(self) -> None:
+    def _begin_record(self, linked_at: int) -> None:
         self._run.counts["gaps reported"] += self.subscription is not None
-        self.subscription = self._messages.history.subscribe(self._topic, self._linked_at)
+        self.subscription = self._messages.history.subscribe(self._topic, linked_at)
         self.subscription.confirmed = self._run.now

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from quorate.client.core.pipelines.known_cluster import KnownCluster
+from quorate.client.core.engine.route import KnownCluster
 from quorate.kv.reads import read
 from quorate.node.node import Node
 from quorate.testing.simulator.checks.history import NEVER

@@ -1,11 +1,11 @@
 """Chooses which node to connect to next, and when.
 
-Any node can serve, but through the leader requests take one hop less. So the Clerk goes round its
+Any node can serve, but through the leader requests take one hop less. So the client goes round its
 list until a node answers, and from there to the leader that this node names. The leader's
 address may be one that this client cannot reach, such as that of a container on a private network.
 Such an address is not tried again until the nodes name another one.
 
-The nodes themselves give the list, and the newest answer counts. The addresses that the Clerk was
+The nodes themselves give the list, and the newest answer counts. The addresses that the client was
 given (the seeds) are the last resort. They are added to the round in two cases:
 
 - No node on the list can be reached. Then any answer replaces the list, even an older one,
@@ -20,7 +20,8 @@ import random
 from collections.abc import Collection, Sequence
 
 from quorate.client.core.backoff import Backoff
-from quorate.client.core.server_list import ServerList, joined, round_from
+from quorate.client.core.engine.route import MemberList, joined, round_from
+from quorate.client.core.errors import NotExecutedError, TlsError
 from quorate.client.core.settings import ClerkSettings
 
 MAX_RESUMPTIONS = 10
@@ -28,7 +29,7 @@ MAX_RESUMPTIONS = 10
 
 
 class Purpose(enum.Enum):
-    """Why the Clerk connects to a node."""
+    """Why the client connects to a node."""
 
     TURN = enum.auto()
     """It is the next one in the round."""
@@ -36,19 +37,23 @@ class Purpose(enum.Enum):
     """Another node has named it as the leader."""
     RESUME = enum.auto()
     """It may still be working on a write that timed out there."""
+    RIVAL = enum.auto()
+    """It may take over from a silent node."""
 
 
 class ServerChoice:
     """Goes round the nodes, prefers the leader, and pauses after failures.
 
     Args:
-        seeds: the addresses that the Clerk was given, at least one. The first is tried first.
+        seeds: the addresses that the client was given, at least one. The first is tried first.
         rng: the source of the jitter in the pauses.
         settings: the source of the bounds of the pauses.
     """
 
     def __init__(self, seeds: Sequence[str], rng: random.Random, settings: ClerkSettings) -> None:
-        self._list = ServerList(seeds)
+        self.seeds = tuple(seeds)
+        self.members = MemberList()
+        self._last_rival = ""
         self._last = ""  # the node tried last
         self._tried: set[str] = set()  # in this round, in which each node has one turn
         self._unreachable: set[str] = set()  # nodes that could not be reached when last tried
@@ -64,18 +69,14 @@ class ServerChoice:
     @property
     def known(self) -> tuple[str, ...]:
         """All nodes to try if none serves."""
-        return joined(self._list.members, self._list.given)
-
-    @property
-    def seeds(self) -> tuple[str, ...]:
-        return self._list.given
+        return joined(self.members.addresses, self.seeds)
 
     # ------------------------------------------------------------------ answers of nodes
 
     def forget_cluster(self) -> None:
         """Forgets the list of nodes, because another cluster takes over."""
-        self._list.set_members((), as_of=0)
-        self._unreachable &= {*self._list.given}
+        self.members = MemberList()
+        self._unreachable &= {*self.seeds}
 
     def learn_leader(self, leader: str | None, *, at: str) -> bool:
         """Notes which node leads.
@@ -106,12 +107,12 @@ class ServerChoice:
         Returns:
             Whether to leave the node that was asked, because it is no longer on the list.
         """
-        is_newer = as_of > self._list.as_of or not self._is_any_reachable(self._list.members)
+        is_newer = as_of > self.members.as_of or not self._is_any_reachable(self.members.addresses)
         if not servers or not is_newer:
             return False
-        is_removed = at in self._list.members and at not in servers
-        self._list.set_members(servers, as_of=as_of)
-        self._unreachable &= {*servers, *self._list.given}
+        is_removed = at in self.members.addresses and at not in servers
+        self.members = MemberList(servers, as_of)
+        self._unreachable &= {*servers, *self.seeds}
         return is_removed
 
     # ------------------------------------------------------------------ results of connecting
@@ -142,6 +143,10 @@ class ServerChoice:
         self._unreachable_leader = server
         if self._preferred == (server, Purpose.LEADER):  # another node has named it meanwhile
             self._preferred = None
+
+    def suggest(self, server: str) -> None:
+        """Makes a node the next one, unless there is a reason for another."""
+        self._preferred = self._preferred or (server, Purpose.TURN)
 
     def prefer_to_resume(self, server: str) -> None:
         """Makes a node the next one, because it may still be working on a write.
@@ -182,10 +187,18 @@ class ServerChoice:
         self._tried.add(self._last)
         return choice
 
+    def take_rival(self, excluded: Collection[str]) -> str | None:
+        """Returns the next node to race against a silent one."""
+        for server in round_from(self.known, self._last_rival, skip=1):
+            if server not in excluded:
+                self._last_rival = server
+                return server
+        return None
+
     def next_wait_us(self) -> int:
         """Returns how long to wait before the next connection.
 
-        The Clerk connects to a leader just named without waiting, but only once between two
+        The client connects to a leader just named without waiting, but only once between two
         successes: nodes that name each other must not send it back and forth without a pause.
         """
         leads = self._preferred is not None and self._preferred[1] is Purpose.LEADER
@@ -195,13 +208,13 @@ class ServerChoice:
         return self._backoff.next_us()
 
     def _next_in_turn(self, attempted: Collection[str]) -> tuple[str, Purpose] | None:
-        servers = self._list.members
+        servers = self.members.addresses
         # Nodes that do not know yet that they were removed can be reached, but never serve.
         if not self._is_any_reachable(servers) or self._tried.issuperset(servers):
             servers = self.known
         servers = round_from(servers, self._last, skip=1)
         servers = tuple(server for server in servers if server not in attempted)
-        # A node that fails each time but answers first must not keep the Clerk from slower ones:
+        # A node that fails each time but answers first must not keep the client from slower ones:
         # it gets another turn only after all others.
         if self._tried.issuperset(servers) and not (attempted and self._has_failed):
             self._tried.clear()
@@ -211,3 +224,36 @@ class ServerChoice:
 
     def _is_any_reachable(self, servers: tuple[str, ...]) -> bool:
         return not self._unreachable.issuperset(servers)
+
+
+class AccessFailures:
+    """The attempts to connect that have failed since a node last served.
+
+    One refusal is not enough to end the calls: a node that is cut off does not know a new password
+    yet, and a node may have a bad certificate. So every node is tried first.
+    """
+
+    def __init__(self) -> None:
+        self._failures: dict[str, NotExecutedError | None] = {}
+
+    def note_failure(self, server: str, refusal: NotExecutedError | None) -> None:
+        """Notes a failed attempt; without a refusal, the node has not answered."""
+        self._failures[server] = refusal
+
+    def reset(self) -> None:
+        self._failures.clear()
+
+    def take_denial(self, servers: Collection[str]) -> NotExecutedError | None:
+        """Returns the error for all calls, once, if none of the nodes will accept the client."""
+        if any(server not in self._failures for server in servers):
+            return None
+        refusals = [each for server in servers if (each := self._failures[server]) is not None]
+        # All nodes have the same users, but each has its own certificate: a few bad ones say
+        # nothing about nodes that are restarting.
+        decisive = [refusal for refusal in refusals if not isinstance(refusal, TlsError)]
+        if len(refusals) > len(servers) // 2:
+            decisive += refusals
+        if not decisive:
+            return None
+        self.reset()
+        return decisive[0]

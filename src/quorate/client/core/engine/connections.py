@@ -1,0 +1,821 @@
+"""The connections of a core: when to connect, which node to use, and when to leave it.
+
+Any node can serve, so the first that answers is used. If it names another node as the leader, a
+route that follows the leader connects to that one too, and waits briefly for it to answer first. If
+the leader answers later, it takes over then.
+
+A node is *silent* if no byte moves either way while a reply is due. It is left at the reply
+timeout, or earlier if it loses a race:
+
+1. After `RACE_AFTER_US`, a probe asks it whether it is busy. If so, the silence begins anew:
+   another node would wait for the same writes, or begin a long read again.
+2. Soon afterwards a *rival* is greeted. A reply of the silent node still ends the race.
+3. The rival takes over if the probe has no answer, or names another leader. So a cluster that is
+   only slow gets no request twice. The next race waits twice as long, until a request succeeds.
+
+After a Clerk's write has timed out at a node, that node is asked again before any other, because
+it may still be working on the write: a large value takes long on a slow line, and another node
+would have to start over. It is left if it no longer knows a leader.
+
+A connection to a node of another cluster ends after the greeting; see `cluster_pin`.
+
+This module sends and answers its own queries, and does not know what other requests mean.
+"""
+
+import random
+from collections import deque
+from collections.abc import Sequence
+from typing import Any, Final
+
+from quorate.client.core.engine.cluster_pin import HAS_NO_DATA, ClusterSearch
+from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady, Connect
+from quorate.client.core.engine.route import (
+    MemberList,
+    Profile,
+    Route,
+    address_or_none,
+    addresses_in,
+)
+from quorate.client.core.engine.server_choice import AccessFailures, Purpose, ServerChoice
+from quorate.client.core.engine.states import (
+    BUSY_QUERY,
+    IDENTITY_QUERIES,
+    IDENTITY_QUERY,
+    LEADER_QUERY,
+    NEVER,
+    SERVERS_QUERY,
+    USER_QUERY,
+    Attempt,
+    BusyProbe,
+    ClusterQuery,
+    Connecting,
+    Greeting,
+    Serving,
+    Standby,
+)
+from quorate.client.core.errors import (
+    CommandError,
+    NoPermissionError,
+    NotExecutedError,
+    TlsError,
+    access_error_of,
+)
+from quorate.client.core.outages import IS_REDIS, advice_on
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import ErrorReply
+from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
+from quorate.wire.resp_client import ReceivedReply
+
+RACE_AFTER_US: Final = 300_000
+"""After this much silence, a race begins."""
+_RACE_STEPS: Final = 3  # the rival follows the probe after this fraction of the wait
+PROBED_AT_PERCENT = 80
+"""A node is probed after this share of the reply timeout at the latest."""
+PROGRESS_CHECK_US = 1_000_000
+"""While a reply is due, the driver checks this often whether bytes have moved."""
+LOGIN_DELAY_US = 2_500_000
+"""A node may hold a login back this long, after wrong passwords from the same address."""
+
+_NO_GREETING = (
+    "it ended the connection without an answer; if this is a node's address for the other nodes, "
+    "give the one for clients"
+)
+
+_TOO_OLD = (
+    f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
+    "nodes, and run `quorate member raise-level`"
+)
+
+Unanswered = Sequence[Any]
+"""Requests whose connection ended before their replies arrived, in the order sent."""
+
+
+class ServerConnections:
+    """Requests are sent to one node at a time.
+
+    Other connections are attempts or probes, or wait for the replies to requests sent earlier.
+
+    Args:
+        needs_batches: whether to use only nodes that have batch sessions, and to learn `user`.
+    """
+
+    def __init__(self, route: Route, rng: random.Random, *, needs_batches: bool = False) -> None:
+        self.last_failure: str | None = None
+        """The last failure since a request succeeded, for error messages."""
+        self.failures = 0
+        self.busy_at = 0
+        """When a silent node last confirmed that it is only busy."""
+        self.user = b""
+        """The name by which the last node knew the connection."""
+        self.profile = route.profile
+        self.pin = route.pin
+        self._generation = route.pin.generation
+        self._cluster = route.cluster
+        self._follows_leader = route.follows_leader
+        self._races = route.races
+        self._needs_batches = needs_batches
+        self._shared_members = MemberList()  # what the other cores knew at the last look
+        self._shared_choice = ""
+        self._race_after_us = RACE_AFTER_US
+        self._greeting_us = NEVER  # the quickest so far, with its connecting
+        self._search = ClusterSearch(route.pin, route.cluster.given)
+        self._awaits_identity = False  # the cluster has none, and its nodes will report one
+        self._has_work = False
+        self._outages = route.cluster.outages
+        self._has_new_failure = False
+        self._waiting_since = 0  # when the calls in progress began
+        self._is_steady = False  # nothing has failed or connected since a request succeeded
+        self._servers = ServerChoice(route.cluster.given, rng, route.settings)
+        if route.first is not None:
+            self._servers.suggest(route.first)
+        self._settings = settings = route.settings
+        shortest_us = min(RACE_AFTER_US, settings.reply_timeout_us, settings.rested_timeout_us)
+        self._first_check_us = shortest_us // _RACE_STEPS + 1
+        self._access_failures = AccessFailures()
+        self._current: Serving | None = None
+        self._links: dict[int, Serving] = {}  # the current one, and those with replies due
+        self._attempts: dict[int, Attempt] = {}
+        self._probes: dict[int, BusyProbe] = {}
+        self._next_attempt_at = 0  # while there is no current one
+        self._last_number = 0
+        self._disconnect: list[int] = []
+        self._connect: dict[int, Connect] = {}
+        self._outgoing: dict[int, list[Arguments]] = {}
+        self._final: dict[int, list[Arguments]] = {}
+
+    @property
+    def awaits_replies(self) -> bool:
+        return any(link.in_flight for link in self._links.values())
+
+    @property
+    def current_number(self) -> int | None:
+        return None if self._current is None else self._current.number
+
+    @property
+    def current_server(self) -> str | None:
+        return None if self._current is None else self._current.server
+
+    @property
+    def awaited_servers(self) -> list[str]:
+        """The nodes that have not answered yet, if none serves."""
+        if self._current is not None:
+            return []
+        return [a.server for a in self._attempts.values() if not isinstance(a, Standby)]
+
+    # ------------------------------------------------------------------ events of a connection
+
+    def connected(self, number: int, now: int, login: Arguments) -> None:
+        login = self.profile.login or login
+        setup = [login] if login else []
+        probe = self._probes.get(number)
+        if probe is not None:
+            probe.awaits_login = bool(login)
+            self._outgoing[number] = setup + [query.arguments() for query in probe.queries]
+        attempt = self._attempts.get(number)
+        if isinstance(attempt, Connecting):
+            setup += self.profile.commands()
+            queries = [IDENTITY_QUERY, *self._queries()]
+            self._attempts[number] = Greeting(
+                number=number,
+                server=attempt.server,
+                purpose=attempt.purpose,
+                deadline=now + self._settings.connect_timeout_us + (LOGIN_DELAY_US if login else 0),
+                began_at=attempt.began_at,
+                setup=deque(setup),
+                queries=deque(queries),
+            )
+            self._outgoing[number] = setup + [query.arguments() for query in queries]
+
+    def lost(self, number: int, now: int, reason: str, *, is_tls_problem: bool) -> Unanswered:
+        """Handles a connection that has ended or could not be made."""
+        if self._probes.pop(number, None) is not None:
+            self._close_connection(number)
+        attempt = self._attempts.get(number)
+        if attempt is not None:
+            usual_reason = _NO_GREETING if isinstance(attempt, Greeting) else "no connection"
+            failure = reason or usual_reason
+            refusal = TlsError(f"{attempt.server}: {failure}") if is_tls_problem else None
+            self._attempt_failed(attempt, failure, now, refusal)
+        link = self._links.get(number)
+        if link is None:
+            return ()
+        self.note_failure(link.server, "the connection was lost", now)
+        return self._end(link, now)
+
+    def received(self, number: int, reply: ReceivedReply, now: int) -> Any:
+        """Handles the next reply of a connection.
+
+        Returns:
+            The request that it answers; None if that was a query of this module.
+        """
+        link = self._links.get(number)
+        if link is None:
+            attempt = self._attempts.get(number)
+            if isinstance(attempt, Greeting):
+                self._greeting_answered(attempt, reply, now)
+            elif number in self._probes:
+                self._probe_answered(self._probes[number], reply, now)
+            return None
+        link.was_idle, link.probe = False, None
+        if not link.in_flight:
+            self._mark_failed(link, "a reply without a request", now)
+            return None
+        request = link.in_flight.popleft()
+        link.is_new_leader = False
+        if not isinstance(request, ClusterQuery):
+            link.silent_since = now
+            return request
+        link.bytes_moved(now)
+        if request is IDENTITY_QUERY:
+            answer = parse_identity_reply(reply)
+            if answer is not None and not self.pin.admits(answer.cluster):
+                self._mark_failed(link, f"it belongs to cluster {answer.cluster} now", now)
+            self._awaits_identity = answer is not None and not answer.cluster.identity
+        elif self._learn(request, reply, at=link.server) and link is self._current:
+            if request is not LEADER_QUERY:  # this node is no longer part of the cluster
+                self.retire(number, now)
+            else:
+                self._connect_to_leader(now)
+        return None
+
+    def progressed(self, number: int, now: int) -> None:
+        """Notes that bytes of a request or a reply have moved."""
+        link = self._links.get(number)
+        if link is not None:
+            link.bytes_moved(now)
+
+    # ------------------------------------------------------------------ the greeting
+
+    def _greeting_answered(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
+        command: Arguments = greeting.setup.popleft() if greeting.setup else ()
+        if isinstance(reply, ErrorReply) and _ends_greeting(command, reply):
+            self._greeting_refused(greeting, reply, now)
+        elif greeting.ignored_replies:
+            greeting.ignored_replies -= 1
+        elif not command:
+            self._query_answered(greeting, greeting.queries.popleft(), reply, now)
+
+    def _greeting_refused(self, greeting: Greeting, reply: ErrorReply, now: int) -> None:
+        kind: type[NotExecutedError] | None = access_error_of(reply)
+        if kind is None and self._needs_batches and _is_bad_setting(reply):
+            kind = CommandError
+        refusal = None if kind is None else kind(f"{greeting.server}: {reply}")
+        if refusal is not None:
+            refusal.reply = reply
+        self._attempt_failed(greeting, str(reply), now, refusal)
+
+    def _query_answered(
+        self, greeting: Greeting, query: ClusterQuery, reply: ReceivedReply, now: int
+    ) -> None:
+        if query in IDENTITY_QUERIES:
+            self._handle_identity(greeting, query, reply, now)
+            return
+        self._servers.mark_reachable(greeting.server)
+        if query is LEADER_QUERY:
+            self._greeting_us = min(self._greeting_us, now - greeting.began_at)
+            if greeting.purpose is Purpose.RIVAL and self._current is not None:
+                self._decide_races(greeting, _leader_in(reply), now)
+            else:
+                self._handle_leader(greeting, reply, now)
+        elif query is not USER_QUERY or not isinstance(reply, ErrorReply):
+            greeting.is_removed = self._learn(query, reply, at=greeting.server)
+        elif is_of_earlier_release(reply):
+            self._reject(greeting, _TOO_OLD, NotExecutedError(_TOO_OLD), now)
+        else:
+            self._greeting_refused(greeting, reply, now)
+
+    def _reject(self, greeting: Greeting, failure: str, error: NotExecutedError, now: int) -> None:
+        """Leaves a server without batches. In a cluster that has served, it is only behind."""
+        is_final = self._cluster.identity is None
+        self._attempt_failed(greeting, failure, now, error if is_final else None)
+
+    def _handle_leader(self, greeting: Greeting, reply: ReceivedReply, now: int) -> None:
+        """Ends a greeting: its node serves, stands by or is left."""
+        server = greeting.server
+        is_cut_off = greeting.purpose is Purpose.RESUME and _leader_in(reply) is None
+        if _leader_in(reply) == server:
+            greeting.purpose = Purpose.LEADER
+        if greeting.is_removed or is_cut_off:
+            self._drop(greeting)
+            self._search.note_failure(server, now)
+            self._next_attempt_at = now + self._servers.next_wait_us()
+        elif self._current is None and self._standby is None:
+            if self._learn(LEADER_QUERY, reply, at=server):
+                self._stand_by(greeting, now)
+            else:
+                self._serve(greeting, now)
+        elif _leader_in(reply) == server:
+            self._serve(greeting, now)
+        else:  # Two nodes that name each other must not send the client back and forth.
+            self._drop(greeting)
+            if self._standby is not None:
+                self._servers.return_turn(server)
+                self._serve(self._standby, now)
+
+    def _handle_identity(
+        self, greeting: Greeting, query: ClusterQuery, reply: ReceivedReply, now: int
+    ) -> None:
+        """Ends an attempt unless its node belongs to the client's cluster."""
+        self.pin.suggest(self._cluster.identity, self._cluster.found_at)
+        answer, own, generation = parse_identity_reply(reply), self.pin.cluster, self.pin.generation
+        objection = None
+        if answer is not None:
+            objection = self._search.objection(greeting.server, answer, self._servers.known, now)
+        elif reply is None:
+            objection = HAS_NO_DATA
+        elif not is_of_earlier_release(reply):
+            objection = str(reply) if isinstance(reply, ErrorReply) else "it names no cluster"
+        elif query is not IDENTITY_QUERIES[-1]:
+            queries = (IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1], *greeting.queries)
+            greeting.ignored_replies, greeting.queries = len(greeting.queries), deque(queries)
+            greeting.deadline += self._settings.connect_timeout_us
+            outgoing = self._outgoing.setdefault(greeting.number, [])
+            outgoing += [each.arguments() for each in queries]
+        elif "unknown command" in str(reply):  # every release has the last query
+            self._handle_redis(greeting, now)
+        elif own is not None and own.is_always_known:  # this user may not ask for its name
+            objection = f"it is of an earlier release, so it does not belong to cluster {own}"
+        if objection is not None:
+            self._attempt_failed(greeting, objection, now)
+        elif answer is not None and query is IDENTITY_QUERY:
+            self._awaits_identity = not answer.cluster.identity
+        if self.pin.generation != generation:
+            self._leave_cluster(but=greeting)
+
+    def _handle_redis(self, greeting: Greeting, now: int) -> None:
+        server, own = greeting.server, self.pin.cluster
+        if self._needs_batches:
+            error = NotExecutedError(f"{server}: {IS_REDIS}. {advice_on({server: IS_REDIS})}")
+            self._reject(greeting, IS_REDIS, error, now)
+        elif own is not None and own.is_always_known:
+            self._attempt_failed(greeting, IS_REDIS, now)
+        else:  # programs of release 0.2 may read there
+            self._outages.note_redis(server)
+
+    def _leave_cluster(self, *, but: Greeting | None) -> None:
+        """Forgets the nodes of the predecessor cluster, and ends all other attempts."""
+        self._generation = self.pin.generation
+        self._servers.forget_cluster()
+        self._shared_members = MemberList()
+        for attempt in list(self._attempts.values()):
+            if attempt is not but:
+                self._drop(attempt)
+
+    def end_predecessor_links(self, now: int) -> Unanswered:
+        """Ends the connections that served before `pin.generation` changed."""
+        if self._generation != self.pin.generation:  # another core has moved the pin
+            self._leave_cluster(but=None)
+        return [each for link in list(self._links.values()) for each in self._end(link, now)]
+
+    # ------------------------------------------------------------------ knowledge of the cluster
+
+    def _learn(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
+        """Notes the answer of the node `at`; returns whether to use another node instead."""
+        if query is LEADER_QUERY:
+            return self._follows_leader and self._servers.learn_leader(_leader_in(reply), at=at)
+        if query is USER_QUERY and isinstance(reply, list) and len(reply) > 1:
+            user = reply[1]
+            self.user = user if isinstance(user, bytes) else b""
+            reply = reply[2:] if self._settings.learns_servers else None
+        as_of, servers = _servers_in(reply)
+        is_removed = self._servers.learn_servers(servers, as_of=as_of, at=at)
+        self._share_members(at)
+        return is_removed
+
+    def _queries(self) -> tuple[ClusterQuery, ...]:
+        """The queries to send; the leader's comes last, since its answer may end the attempt."""
+        if self._needs_batches:
+            return (USER_QUERY, LEADER_QUERY)
+        return (SERVERS_QUERY, LEADER_QUERY) if self._settings.learns_servers else (LEADER_QUERY,)
+
+    def _share_members(self, server: str) -> None:
+        own = self.pin.cluster
+        if own is not None and self._generation == self.pin.generation:
+            self._adopt_members()
+            self._cluster.learn(server, own, self._servers.members)
+            self._shared_members = self._cluster.members
+
+    def _adopt_members(self) -> None:
+        """Takes over the members that another core has learned."""
+        members, theirs, own = self._cluster.members, self._cluster.identity, self.pin.cluster
+        is_new = members != self._shared_members and self._settings.learns_servers
+        if is_new and theirs is not None and (own is None or own.matches(theirs)):
+            self._shared_members = members
+            self._servers.learn_servers(members.addresses, as_of=members.as_of, at="")
+
+    def _share_choice(self, server: str) -> None:
+        self._share_members(server)
+        self._shared_choice = server
+        if self._follows_leader:
+            self._cluster.leader = server
+        else:
+            self._cluster.preferred = server
+
+    def _adopt_choice(self) -> None:
+        """Tries the node next that another core has chosen since."""
+        self._adopt_members()
+        leader = self._cluster.leader if self._follows_leader else None
+        choice = leader or self._cluster.preferred
+        if choice != self._shared_choice:
+            self._shared_choice = choice
+            self._servers.suggest(choice)
+
+    # ------------------------------------------------------------------ the fate of requests
+
+    def request_succeeded(self, now: int) -> None:
+        """Notes a reply that proves that the cluster serves."""
+        self.pin.served_at = now
+        self.node_answered(now)
+
+    def node_answered(self, now: int) -> None:
+        """Notes a reply that a node may have given by itself."""
+        self._outages.note_served(now)
+        if not self._is_steady:
+            link = self._current
+            is_sound = link is not None and not link.is_failed and not self._has_new_failure
+            self._is_steady = is_sound and not self._attempts
+            self.last_failure = None
+            self._race_after_us = RACE_AFTER_US
+            self._servers.request_succeeded()
+
+    def note_profile(self, profile: Profile) -> None:
+        """Notes that the only request in progress has changed the state of its connection."""
+        if profile.login != self.profile.login:
+            self.user = profile.login[1] if len(profile.login) > 2 else b"default"
+        self.profile = profile
+        for attempt in list(self._attempts.values()):
+            self._drop(attempt)
+        if len(self._links) > 1:  # the request's connection is no longer the current one
+            self._current, self._is_steady = None, False
+
+    def request_refused(
+        self, number: int, refusal: ErrorReply, now: int, *, may_resume: bool = False
+    ) -> None:
+        """Handles an error reply after which another node should be tried."""
+        link = self._links[number]
+        self._servers.mark_reachable(link.server)
+        if refusal.code == "NOTLEADER":
+            self._servers.learn_leader(address_or_none(refusal.text), at=link.server)
+        elif may_resume and refusal.code == "UNKNOWN" and link is self._current:
+            self._servers.prefer_to_resume(link.server)
+        self._mark_failed(link, str(refusal), now)
+
+    def take_unread(self, number: int, refusal: ErrorReply, now: int) -> Unanswered:
+        """Returns the requests that followed the one after which the node stopped reading."""
+        link = self._links[number]
+        unread = [request for request in link.in_flight if not isinstance(request, ClusterQuery)]
+        link.in_flight.clear()
+        self._mark_failed(link, str(refusal), now)
+        return unread
+
+    def retire(self, number: int, now: int) -> None:
+        """Sends further calls on a new connection; this one ends when its replies have arrived."""
+        if self._links[number] is self._current:
+            self._current, self._is_steady = None, False
+            self._next_attempt_at = now
+
+    def _mark_failed(self, link: Serving, failure: str, now: int) -> None:
+        """Makes the next `advance` end the connection; replies until then still count."""
+        link.is_failed = True
+        self._servers.mark_failed()
+        self.note_failure(link.server, failure, now)
+
+    def note_failure(self, server: str, failure: str, now: int) -> None:
+        self.last_failure = f"{server}: {failure}"
+        self._outages.note_failure(server, failure, now)
+        self.failures += 1
+        self._has_new_failure, self._is_steady = True, False
+
+    def _end(self, link: Serving, now: int) -> Unanswered:
+        del self._links[link.number]
+        if link.is_failed or link.in_flight:
+            self._search.note_failure(link.server, now)
+        self._close_connection(link.number)
+        if link is self._current:
+            self._current, self._is_steady = None, False
+            self._next_attempt_at = now + self._servers.next_wait_us()
+        return tuple(link.in_flight)
+
+    def _close_connection(self, number: int) -> None:
+        self._outgoing.pop(number, None)
+        if self._connect.pop(number, None) is None:  # else the driver does not know it yet
+            self._disconnect.append(number)
+
+    def reset(self, now: int) -> Unanswered:
+        """Ends all connections at once. No node has failed, so the present one is the next too."""
+        unanswered = [each for link in self._links.values() for each in link.in_flight]
+        if self._current is not None:
+            self._servers.suggest(self._current.server)
+            self._next_attempt_at = now
+        for number in [*self._links, *self._attempts, *self._probes]:
+            self._close_connection(number)
+        self._links.clear()
+        self._attempts.clear()
+        self._probes.clear()
+        self._current, self._is_steady = None, False
+        return unanswered
+
+    # ------------------------------------------------------------------ time and silence
+
+    def deadline(self, *, has_work: bool) -> int | None:
+        """Returns when to call `wake` next; nothing is retried while there is no work."""
+        due = self._next_attempt_at if has_work and self._current is None else NEVER
+        for attempt in self._attempts.values():
+            due = min(due, attempt.deadline)
+        for link in self._links.values():
+            if link.in_flight and (check_at := self._check_at(link)) < due:
+                due = check_at
+        return None if due == NEVER else due
+
+    def _check_at(self, link: Serving) -> int:
+        if link.may_race and link.checked_at <= link.silent_since:
+            # A frozen node's system acknowledges the request. Seen later, that delays the race.
+            return link.silent_since + self._first_check_us
+        due = min(
+            link.checked_at + PROGRESS_CHECK_US, self._probe_at(link), self._reply_deadline(link)
+        )
+        return due if link.probe is None else min(due, link.probe.rival_at)
+
+    def wake(self, now: int) -> None:
+        """Handles the timeouts that are due."""
+        for attempt in list(self._attempts.values()):
+            if now < attempt.deadline or attempt.number not in self._attempts:
+                continue
+            if isinstance(attempt, Standby):
+                self._serve(attempt, now)
+            else:
+                self._attempt_failed(attempt, "no answer to the attempt to connect", now)
+        for link in self._links.values():
+            link.checked_at = now
+            if link.in_flight and now >= self._reply_deadline(link):
+                self._servers.mark_unreachable(link.server)
+                if link.is_new_leader:  # small greetings may pass where nothing larger does
+                    self._servers.mark_leader_unreachable(link.server)
+                self._mark_failed(link, "no reply", now)
+            elif link.in_flight and now >= self._probe_at(link):
+                self._begin_probe(link, now)
+            elif link.in_flight and link.probe is not None and now >= link.probe.rival_at:
+                link.probe.rival_at = NEVER
+                self._begin_rival(link, now)
+
+    def _probe_at(self, link: Serving) -> int:
+        if link.probe is not None:
+            return link.probe.repeat_at
+        latest_us = self._settings.reply_timeout_us * PROBED_AT_PERCENT // 100
+        if link.may_race:
+            return link.silent_since + min(latest_us, self._race_wait_us())
+        return NEVER if link.was_idle else link.silent_since + latest_us
+
+    def _race_wait_us(self) -> int:
+        """On a slow line, a probe gets as much time as a greeting has taken."""
+        return max(self._race_after_us, _RACE_STEPS * self._greeting_us)
+
+    def _begin_probe(self, link: Serving, now: int) -> None:
+        probe, wait_us = link.probe, self._race_wait_us()
+        if probe is None or probe not in self._probes.values():  # else it still awaits its answer
+            queries = [BUSY_QUERY, LEADER_QUERY] if link.may_race else [BUSY_QUERY]
+            probe = link.probe = BusyProbe(link, deque(queries), now + wait_us // _RACE_STEPS)
+            self._probes[self._order_connection(link.server)] = probe
+        if link.may_race:
+            probe.rival_at = now + wait_us // _RACE_STEPS
+            probe.repeat_at = now + max(wait_us, (now - link.silent_since) // 2)
+
+    def _probe_answered(self, probe: BusyProbe, reply: ReceivedReply, now: int) -> None:
+        if probe.awaits_login or not probe.queries:
+            probe.awaits_login = False
+        elif probe.queries.popleft() is LEADER_QUERY:
+            probe.leader = _leader_in(reply)
+        elif reply == 1:
+            self.busy_at = now
+            probe.link.bytes_moved(now)
+            self._double_race_wait()
+
+    def _begin_rival(self, link: Serving, now: int) -> None:
+        self._adopt_members()
+        attempted = [attempt.server for attempt in self._attempts.values()]
+        server = self._servers.take_rival([link.server, *attempted])
+        if server is not None:
+            self._connect_to(server, Purpose.RIVAL, now)
+
+    def _decide_races(self, rival: Greeting, leader: str | None, now: int) -> None:
+        takes_over = False
+        for link in self._links.values():
+            probe = link.probe
+            if probe is None or now < probe.due_at or not link.may_race or rival.is_removed:
+                continue
+            if link.in_flight and probe.loses_to(leader):
+                self._servers.mark_unreachable(link.server)
+                self._mark_failed(link, "no reply", now)
+                self._double_race_wait()
+                takes_over |= link is self._current
+        if takes_over:
+            self._serve(rival, now)
+        else:
+            self._drop(rival)
+
+    def _double_race_wait(self) -> None:
+        self._is_steady = False
+        self._race_after_us = min(2 * self._race_after_us, self._settings.reply_timeout_us)
+
+    def _reply_deadline(self, link: Serving) -> int:
+        settings = self._settings
+        timeout_us = settings.rested_timeout_us if link.was_idle else settings.reply_timeout_us
+        return link.silent_since + timeout_us
+
+    # ------------------------------------------------------------------ what to do
+
+    def take_denial(self, now: int) -> NotExecutedError | None:
+        """Returns the error for all calls, once, if no node of its cluster accepts the client."""
+        if self._links or self._standby is not None:
+            return None
+        known = self._servers.known
+        return self._search.take_error(known, now) or self._access_failures.take_denial(known)
+
+    def advance(self, now: int, *, has_work: bool) -> Unanswered:
+        """Ends and begins the connections that are due; returns the requests to send again."""
+        if has_work and not self._has_work:
+            self._search.resume(now)
+            self._waiting_since = now
+        if self._is_steady and len(self._links) == 1 and not self._probes:
+            self._has_work = has_work
+            return ()
+        if has_work and self._has_new_failure:
+            self._outages.check(self._servers.known, waiting_since=self._waiting_since, now=now)
+        self._has_new_failure = False
+        unanswered: list[Any] = []
+        for link in list(self._links.values()):
+            if link.is_failed or (link is not self._current and not link.in_flight):
+                unanswered += self._end(link, now)
+        for number, probe in list(self._probes.items()):
+            if not probe.is_needed or probe.link.number not in self._links:
+                del self._probes[number]
+                self._close_connection(number)
+        self._has_work = has_work
+        if not has_work:
+            self._access_failures.reset()  # the next call may come much later
+        elif self._current is None and now >= self._next_attempt_at:
+            self._begin_attempt(now)
+        return unanswered
+
+    @property
+    def can_send(self) -> bool:
+        """Whether another request may be sent now."""
+        link = self._current
+        return link is not None and len(link.in_flight) < self._settings.max_in_flight
+
+    def send(self, request: object, arguments: Arguments, now: int) -> None:
+        """Sends a request, and from time to time this module's own queries after it."""
+        link = self.send_alone(request, arguments, now)
+        if now - link.asked_leader_at >= self._settings.leader_check_us:
+            link.asked_leader_at = now
+            if self._awaits_identity:
+                self.send_alone(IDENTITY_QUERY, IDENTITY_QUERY.arguments(), now)
+            for query in self._queries():
+                self.send_alone(query, query.arguments(), now)
+
+    def send_alone(self, request: object, arguments: Arguments, now: int) -> Serving:
+        """Sends a request without queries, which a subscribed connection would refuse."""
+        link = self._current
+        assert link is not None
+        if not link.in_flight:
+            link.was_idle = now - link.silent_since >= self._settings.rested_timeout_us
+            link.silent_since = link.checked_at = now
+            link.may_race = self._races
+        link.in_flight.append(request)
+        self._outgoing.setdefault(link.number, []).append(arguments)
+        return link
+
+    def expect_silence(self, until: int) -> None:
+        """Notes that the node may hold the request just sent."""
+        link = self._current
+        assert link is not None
+        link.silent_since, link.probe = until, None
+
+    def forbid_race(self) -> None:
+        """Notes that the request just sent cannot be repeated."""
+        assert self._current is not None
+        self._current.may_race = False
+
+    def send_last(self, requests: list[Arguments]) -> None:
+        """Sends requests before `reset`, if there is a connection. No reply is awaited."""
+        if self._current is not None and requests:
+            self._final[self._current.number] = requests
+
+    def take_ready(self, outcomes: list[CallOutcome]) -> ClerkReady:
+        connect = list(self._connect.values()) if self._connect else []
+        ready = ClerkReady(self._disconnect, connect, self._outgoing, outcomes, self._final)
+        self._disconnect, self._connect, self._outgoing, self._final = [], {}, {}, {}
+        return ready
+
+    # ------------------------------------------------------------------ attempts
+
+    def _connect_to_leader(self, now: int) -> None:
+        """Connects to the leader just named, while the current node goes on serving."""
+        if not any(attempt.purpose is Purpose.LEADER for attempt in self._attempts.values()):
+            self._begin_attempt(now)
+
+    def _begin_attempt(self, now: int) -> None:
+        """Connects to the next node; another attempt follows soon unless this one succeeds."""
+        self._next_attempt_at = now + self._settings.attempt_delay_us
+        self._adopt_choice()
+        choice = self._servers.take_next({attempt.server for attempt in self._attempts.values()})
+        if choice is None:
+            return  # an attempt to each of them is in progress
+        self._connect_to(choice[0], choice[1], now)
+
+    def _connect_to(self, server: str, purpose: Purpose, now: int) -> None:
+        number, deadline = self._order_connection(server), now + self._settings.connect_timeout_us
+        self._attempts[number] = Connecting(number, server, purpose, deadline, now)
+
+    def _order_connection(self, server: str) -> int:
+        self._is_steady = False
+        self._last_number += 1
+        self._connect[self._last_number] = Connect(self._last_number, server)
+        return self._last_number
+
+    @property
+    def _standby(self) -> Standby | None:
+        return next((a for a in self._attempts.values() if isinstance(a, Standby)), None)
+
+    def _stand_by(self, greeting: Greeting, now: int) -> None:
+        """Waits briefly for the leader that this node has named to answer first."""
+        self._attempts[greeting.number] = Standby(
+            number=greeting.number,
+            server=greeting.server,
+            deadline=now + self._settings.leader_delay_us,
+        )
+        self._connect_to_leader(now)
+
+    def _serve(self, chosen: Greeting | Standby, now: int) -> None:
+        """Sends all further calls to this node, and ends the other attempts."""
+        del self._attempts[chosen.number]
+        self._share_choice(chosen.server)
+        self._access_failures.reset()
+        for attempt in list(self._attempts.values()):
+            if isinstance(chosen, Standby) and attempt.purpose is Purpose.LEADER:
+                continue  # the leader takes over when it has answered
+            if not isinstance(attempt, Standby):
+                self._servers.return_turn(attempt.server)
+                if attempt.number < chosen.number:
+                    self._servers.mark_unreachable(attempt.server)  # slower, though begun earlier
+            self._drop(attempt)
+        self._current = self._links[chosen.number] = Serving(
+            number=chosen.number,
+            server=chosen.server,
+            asked_leader_at=now,
+            silent_since=now,
+            checked_at=now,
+            is_new_leader=chosen.purpose is Purpose.LEADER,
+        )
+
+    def _attempt_failed(
+        self, attempt: Attempt, failure: str, now: int, refusal: NotExecutedError | None = None
+    ) -> None:
+        self._drop(attempt)
+        if refusal is None:
+            self._search.note_failure(attempt.server, now)
+        if attempt.purpose is Purpose.LEADER:
+            self._servers.mark_leader_unreachable(attempt.server)
+        self._servers.mark_unreachable(attempt.server)
+        if self._current is not None:
+            return
+        if attempt.purpose is Purpose.LEADER and self._standby is not None:
+            self._serve(self._standby, now)
+            return
+        self.note_failure(attempt.server, failure, now)
+        is_learned = self._needs_batches and attempt.server not in self._servers.seeds
+        if is_learned and not isinstance(refusal, TlsError):
+            refusal = None  # another program may listen there, as seen from here
+        self._access_failures.note_failure(attempt.server, refusal)
+        self._next_attempt_at = now + self._servers.next_wait_us()
+
+    def _drop(self, attempt: Attempt) -> None:
+        del self._attempts[attempt.number]
+        self._close_connection(attempt.number)
+
+
+def _ends_greeting(command: Arguments, error: ErrorReply) -> bool:
+    """Judges the error for a command of the profile; `command` is empty for a query."""
+    if access_error_of(error) not in {None, NoPermissionError}:
+        return True
+    if command[:2] == (b"CLIENT", b"SETINFO"):
+        return error.code != "NOPERM" and not _is_bad_setting(error)
+    return bool(command)
+
+
+def _is_bad_setting(error: ErrorReply) -> bool:
+    return error.code in {"ERR", "NOPROTO"} and error.text != "max number of clients reached"
+
+
+def _leader_in(reply: ReceivedReply) -> str | None:
+    """Returns the address in a reply to `LEADER_QUERY`; None if it holds no valid one."""
+    return address_or_none(reply.decode(errors="replace")) if isinstance(reply, bytes) else None
+
+
+def _servers_in(reply: ReceivedReply) -> tuple[int, tuple[str, ...]]:
+    """Returns the index and the valid addresses in a reply to `SERVERS_QUERY`."""
+    match reply:
+        case [int(as_of), *addresses]:
+            return as_of, addresses_in(addresses)
+        case _:
+            return 0, ()

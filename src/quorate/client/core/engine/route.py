@@ -1,0 +1,181 @@
+"""Where the connections of a core lead, and what the cores of a process know of their cluster.
+
+They share its addresses and its idle sessions. A batch borrows a session, so a process has as many
+as it has batches at one time, however many clients it makes. Threads need no lock: each change is
+one assignment, or one operation of a deque.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.outages import OutageWatch
+from quorate.client.core.settings import ClerkSettings
+from quorate.protocol.addresses import parse_address
+from quorate.wire.cluster_identity import ClusterIdentity
+
+MAX_IDLE_SESSIONS = 10_000
+MAX_IDLE_US = 50_000_000
+"""A cluster may end a session that was idle for a minute. Together with a lost reply, that would
+leave the outcome of a write unknown."""
+MAX_CLOSED_AT_ONCE = 256
+"""The requests for this number of sessions fit a socket's buffer, so closing never waits."""
+CLOSING_INTERVAL_US = 10_000_000
+"""A process that closes a client for each task keeps its sessions for this long."""
+
+
+class BatchSession(msgspec.Struct):
+    """A session of `QUORATE.OPEN`.
+
+    Attributes:
+        id: the id that the cluster assigned.
+        token: a random number, because a cluster that is founded again reuses the ids.
+        used_at: when its last batch began, in microseconds.
+        next_seq: the number for the next command.
+    """
+
+    id: int
+    token: int
+    used_at: int
+    next_seq: int = 1
+
+
+class IdleSessions(deque[BatchSession]):
+    """The sessions of one user that no call uses, the latest last."""
+
+    def borrow(self, now: int) -> BatchSession | None:
+        try:
+            while now - (session := self.pop()).used_at > MAX_IDLE_US:
+                pass
+        except IndexError:
+            return None
+        return session
+
+
+class MemberList(NamedTuple):
+    """The members' addresses, as a node has sent them."""
+
+    addresses: tuple[str, ...] = ()
+    as_of: int = 0
+    """A log index, which grows with each change of the members."""
+
+
+class KnownCluster:
+    """What is known of the cluster at the addresses that the program has given."""
+
+    def __init__(self, given: tuple[str, ...], *, outages: OutageWatch | None = None) -> None:
+        assert given, "parse_servers refuses an empty list"
+        self.outages = outages or OutageWatch()
+        self.given = given
+        self.members = MemberList()
+        self.preferred = given[0]
+        """The node that was chosen last by a core that stays with its node."""
+        self.leader: str | None = None
+        """The node that was chosen last by a core that follows the leader."""
+        self.identity: ClusterIdentity | None = None
+        """The cluster that was used last; None before a node has served."""
+        self.found_at: tuple[str, ...] = ()
+        """The addresses of that cluster: its members', and the one that was used last."""
+        self._idle: dict[bytes, IdleSessions] = {}
+        self._process = 0
+        self._closes_from = 0
+
+    def learn(self, address: str, cluster: ClusterIdentity, members: MemberList) -> None:
+        """Notes what a node in use has answered."""
+        known = self.identity
+        if known is None or not known.matches(cluster) or members.as_of > self.members.as_of:
+            self.members = members
+        self.identity, self.found_at = cluster, (address, *self.members.addresses)
+
+    def idle_sessions(self, user: bytes) -> IdleSessions:
+        """Returns the sessions of the user with this name. No other user can write in them."""
+        idle = self._idle
+        return idle.get(user) or idle.setdefault(user, IdleSessions(maxlen=MAX_IDLE_SESSIONS))
+
+    def close_sessions(self, now: int, user: bytes) -> list[tuple[bytes, ...]]:
+        """Removes the idle sessions of a user; returns the requests that end them."""
+        requests: list[tuple[bytes, ...]] = []
+        if now < self._closes_from:
+            return requests
+        idle = self.idle_sessions(user)
+        while len(requests) < MAX_CLOSED_AT_ONCE and (session := idle.borrow(now)):
+            requests.append((b"QUORATE.CLOSE", b"%d" % session.id, b"%d" % session.token))
+            self._closes_from = now + CLOSING_INTERVAL_US
+        return requests
+
+    def enter_process(self, process: int) -> None:
+        """Leaves all sessions to the parent after a fork, borrowed ones included."""
+        if process != self._process:
+            self._idle = {}  # first, because another thread may compare the process meanwhile
+            self._process, self._closes_from = process, 0
+
+
+class Profile(NamedTuple):
+    """The state that a greeting gives each connection."""
+
+    login: Arguments = ()
+    """The command `AUTH`; empty for none."""
+    database: int = 0
+    protocol: int = 2
+    name: bytes = b""
+    library: tuple[bytes, ...] = ()
+    """The name and version for `CLIENT SETINFO`, which a node may refuse."""
+
+    def __repr__(self) -> str:
+        return f"Profile(database={self.database}, protocol={self.protocol})"  # no password
+
+    def commands(self) -> list[Arguments]:
+        """Returns the commands that follow the login."""
+        commands: list[Arguments] = []
+        if self.protocol != 2:
+            commands.append((b"HELLO", b"%d" % self.protocol))
+        if self.name:
+            commands.append((b"CLIENT", b"SETNAME", self.name))
+        if self.database:
+            commands.append((b"SELECT", b"%d" % self.database))
+        fields = zip((b"LIB-NAME", b"LIB-VER"), self.library, strict=False)
+        return commands + [(b"CLIENT", b"SETINFO", name, text) for name, text in fields if text]
+
+
+class Route(NamedTuple):
+    """The arguments of a core's connections. All cores of a client have one `cluster` and `pin`."""
+
+    cluster: KnownCluster
+    pin: ClusterPin
+    settings: ClerkSettings = ClerkSettings()
+    profile: Profile = Profile()
+    follows_leader: bool = False
+    """Whether to move to the leader, or to stay with a node until it fails."""
+    races: bool = True
+    """Whether a silent node may be left before the reply timeout."""
+    first: str | None = None
+    """The node to try first; by default the one that another core has chosen last."""
+
+
+def joined(*lists: Iterable[str]) -> tuple[str, ...]:
+    """Returns the addresses in this order, each once."""
+    return tuple(dict.fromkeys(address for addresses in lists for address in addresses))
+
+
+def round_from(servers: tuple[str, ...], server: str, *, skip: int = 0) -> tuple[str, ...]:
+    """Returns a round that begins `skip` places after `server`, if that is on the list."""
+    first = servers.index(server) + skip if server in servers else 0
+    return servers[first:] + servers[:first]
+
+
+def addresses_in(items: Iterable[object]) -> tuple[str, ...]:
+    """Returns the valid addresses in a node's reply, each once."""
+    texts = [item.decode(errors="replace") for item in items if isinstance(item, bytes)]
+    return joined(filter(address_or_none, texts))
+
+
+def address_or_none(text: str) -> str | None:
+    try:
+        parse_address(text)
+    except ValueError:
+        return None
+    return text

@@ -1,0 +1,136 @@
+"""The states of one connection.
+
+    Connecting --> Greeting --> Serving
+                       |           ^
+                       +-> Standby-+
+
+The greeting logs in, and asks the node for its cluster (`cluster_pin`), which nodes there are and
+which one leads. A node that names another one as the leader may stand by briefly, so that the
+leader can answer first. A connection in any state but `Serving` is an attempt; several attempts may
+be in progress. New requests are sent on the connection that began to serve last. An earlier one
+stays open until its replies have arrived.
+
+No request is sent before the login has succeeded: a node would execute it as the default user.
+"""
+
+from collections import deque
+from typing import Any
+
+import msgspec
+
+from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.engine.server_choice import Purpose
+from quorate.wire.cluster_identity import CLUSTER_QUERIES
+
+NEVER = 2**61
+
+
+class ClusterQuery(msgspec.Struct, frozen=True, eq=False):
+    """Asks about the cluster itself. Any node answers at once, from what it knows."""
+
+    command: bytes
+
+    def arguments(self) -> Arguments:
+        return (self.command,)
+
+
+IDENTITY_QUERIES = tuple(map(ClusterQuery, CLUSTER_QUERIES))
+IDENTITY_QUERY = IDENTITY_QUERIES[0]
+LEADER_QUERY = ClusterQuery(b"QUORATE.LEADER")
+SERVERS_QUERY = ClusterQuery(b"QUORATE.SERVERS")
+USER_QUERY = ClusterQuery(b"QUORATE.CLUSTER")
+"""Asks for the connection's user and the members. It came with the level of batches."""
+BUSY_QUERY = ClusterQuery(b"QUORATE.BUSY")
+
+
+class Connecting(msgspec.Struct, eq=False):
+    """The driver is making the connection."""
+
+    number: int
+    server: str
+    purpose: Purpose
+    deadline: int
+    began_at: int
+
+
+class Greeting(msgspec.Struct, eq=False):
+    """Connected; no requests are sent before the node has answered the queries."""
+
+    number: int
+    server: str
+    purpose: Purpose
+    deadline: int
+    began_at: int
+    setup: deque[Arguments]
+    """The unanswered commands of the profile, which were sent before the queries."""
+    queries: deque[ClusterQuery]
+    """The unanswered queries; the last one asks for the leader."""
+    ignored_replies: int = 0
+    """How many of the next replies came too early: the node is of an earlier release, and was
+    asked again, first for its cluster's name."""
+    is_removed: bool = False
+    """The node has answered that it is no longer part of the cluster."""
+
+
+class Standby(msgspec.Struct, eq=False):
+    """Greeted; serves at its deadline unless the leader has answered by then."""
+
+    number: int
+    server: str
+    deadline: int
+    purpose: Purpose = Purpose.TURN
+
+
+Attempt = Connecting | Greeting | Standby
+
+
+class Serving(msgspec.Struct, eq=False):
+    """Connected; requests are sent here, or were."""
+
+    number: int
+    server: str
+    asked_leader_at: int
+    silent_since: int
+    """When bytes last moved, or when a reply became due. During a wait it is in the future."""
+    checked_at: int
+    """When the driver last had a chance to report that bytes have moved."""
+    was_idle: bool = False
+    """No bytes have moved since it was idle, so a firewall on the way may have forgotten it."""
+    in_flight: deque[Any] = msgspec.field(default_factory=deque)
+    is_new_leader: bool = False
+    """The node leads, and has answered its greeting and no request yet."""
+    is_failed: bool = False
+    """Close this connection without waiting for its replies."""
+    may_race: bool = False
+    probe: "BusyProbe | None" = None
+    """The last one of the present silence."""
+
+    def bytes_moved(self, now: int) -> None:
+        if now > self.silent_since:
+            self.silent_since, self.probe = now, None
+        self.was_idle = False
+
+
+class BusyProbe(msgspec.Struct, eq=False):
+    """A second connection to a silent node, which asks whether long commands keep it busy."""
+
+    link: Serving
+    queries: deque[ClusterQuery]
+    """The unanswered ones."""
+    due_at: int
+    """When a node that runs has answered."""
+    awaits_login: bool = False
+    leader: str | None = None
+    """The leader that the node has named."""
+    rival_at: int = NEVER
+    """When to connect to another node."""
+    repeat_at: int = NEVER
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether it has no answer, and the node is still silent."""
+        return self.link.probe is self and bool(self.link.in_flight) and bool(self.queries)
+
+    def loses_to(self, rivals_leader: str | None) -> bool:
+        """Whether the silent node does not answer at all, or lacks the leader of its rival."""
+        return bool(self.queries) or rivals_leader not in {None, self.leader}

@@ -1,0 +1,196 @@
+"""Passes the requests of a program's connection to links, with any kind of driver.
+
+Callers with equal profiles share a link and its batches. So a wrong password never uses an open
+link. A caller also has a link of its own, from its first wait or command on a node.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+from quorate.client.core.engine.interface import CoreDriver, DriverCall
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.client_state import ClientState
+from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import LinkRequest, Steps, Words
+
+LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
+
+MAX_HELD_LINKS = 16
+"""A caller that changes its profile keeps this many shared links: one for each database."""
+
+
+class SharedLinks(Generic[LinkDriver]):
+    """The links that callers share, by profile.
+
+    Threads need no lock. At worst a link is closed as a caller takes it, and connects again.
+
+    Args:
+        new_link: returns the driver of a new `CommandLink`.
+        max_unused: how many links stay open without a caller; only for a single thread.
+    """
+
+    def __init__(self, new_link: Callable[[Profile], LinkDriver], max_unused: int = 0) -> None:
+        self.new_link = new_link
+        self._max_unused = max_unused
+        self._links: dict[Profile, LinkDriver] = {}
+        self._holders: dict[LinkDriver, set[object]] = {}
+        self._unused: OrderedDict[Profile, LinkDriver] = OrderedDict()
+
+    def acquire(self, profile: Profile, holder: object) -> LinkDriver:
+        link = self._links.get(profile) or self._links.setdefault(
+            profile, self._unused.pop(profile, None) or self.new_link(profile)
+        )
+        self._holders.setdefault(link, set()).add(holder)
+        return link
+
+    def release(self, profile: Profile, link: LinkDriver, holder: object) -> None:
+        holders = self._holders.get(link, set())
+        holders.discard(holder)
+        if holders:
+            return
+        self._holders.pop(link, None)
+        self._links.pop(profile, None)
+        if not self._max_unused:
+            link.post(CommandLink.close)
+            return
+        self._unused[profile] = link
+        if len(self._unused) > self._max_unused:
+            self._unused.popitem(last=False)[1].post(CommandLink.close)
+
+    def close_unused(self) -> None:
+        while self._unused:
+            self._unused.popitem()[1].post(CommandLink.close)
+
+
+class RedisCaller(Generic[LinkDriver]):
+    """One connection of a program, with one call at a time.
+
+    Args:
+        shares: if False, all requests use the caller's own link.
+    """
+
+    def __init__(
+        self, state: ClientState, links: SharedLinks[LinkDriver], *, shares: bool = True
+    ) -> None:
+        self.state = state
+        self._links = links
+        self._shares = shares
+        self._name = object()  # the links must not keep a dropped caller alive
+        self._held: dict[Profile, LinkDriver] = {}
+        self._own: LinkDriver | None = None
+        self._pending: tuple[LinkDriver, DriverCall] | None = None
+
+    @property
+    def has_links(self) -> bool:
+        return self._own is not None or bool(self._held)
+
+    def start(
+        self,
+        commands: list[Words],
+        now: int,
+        on_end: Callable[[Any], object],
+        deadline: int | None = None,
+    ) -> None:
+        """Begins a call. `on_end` gets what `ClientState.call` returns or raises, perhaps at once.
+
+        After an exception, call `leave`.
+        """
+        self._advance(self.state.call(commands, now), on_end, deadline, None)
+
+    def _advance(
+        self,
+        steps: Steps[list[Any]],
+        on_end: Callable[[Any], object],
+        deadline: int | None,
+        result: object,
+    ) -> None:
+        self._pending = None
+        try:
+            request = steps.send(result)
+        except StopIteration as end:
+            result = end.value
+        except Exception as error:  # noqa: BLE001 - it is this caller's, not the driver's
+            result = error
+        else:
+            call = DriverCall(request, deadline, partial(self._advance, steps, on_end, deadline))
+            link = self._link_for(request)
+            self._pending = link, call
+            link.submit(call)
+            return
+        on_end(result)
+
+    def run(
+        self, steps: Steps[list[Any]], execute: Callable[[LinkDriver, DriverCall], object]
+    ) -> list[Any]:
+        """Completes a `ClientState.call` with a driver that blocks. After an exception, `leave`."""
+        try:
+            request = next(steps)
+            while True:
+                self._pending = link, call = self._link_for(request), DriverCall(request)
+                request = steps.send(execute(link, call))
+        except StopIteration as end:
+            self._pending = None
+            replies: list[Any] = end.value
+            return replies
+
+    def cancel(self, now: int) -> None:
+        """Ends the wait of a blocking command, and makes its pop put back what it has just taken.
+
+        The call then raises `NotExecutedError`, if that is true. Another thread may call this.
+        """
+        request = self.state.sender.cancel(now)
+        if request is not None and (pending := self._pending) is not None:
+            pending[0].post(lambda link, now: link.interrupt(request, now))
+
+    def leave(self) -> list[LinkDriver]:
+        """Ends the present or last call, whose replies the program does not get.
+
+        Its pops are put back. Returns the links that may be doing so for blocking ones.
+        """
+        pending, self._pending = self._pending, None
+        pops, self.state.sender.pops = self.state.sender.pops, []
+        self.state.drop_queue()
+        used = []
+        if pending is not None and pending[1].request not in pops:
+            link, call = pending
+            link.abandon(call)
+            used.append((link, call.request))
+        for request in reversed(pops):
+            link = self._shared_link(request.profile)
+            link.post(partial(_put_back, request))
+            used.append((link, request))
+        own, self._own = self._own, None
+        if own is not None:
+            own.post(CommandLink.release)
+        return [link for link, request in used if request.is_private and request.is_write]
+
+    def close(self) -> list[LinkDriver]:
+        """Gives its links up, and returns them. A call in progress or a later one still works."""
+        own, self._own = self._own, None
+        held, self._held = self._held, {}
+        for profile, link in list(held.items()):
+            self._links.release(profile, link, self._name)
+        if own is None:
+            return [*held.values()]
+        own.post(CommandLink.close)
+        return [own, *held.values()]
+
+    def _link_for(self, request: LinkRequest) -> LinkDriver:
+        if self._shares and not request.is_private:
+            return self._held.get(request.profile) or self._shared_link(request.profile)
+        own = self._own = self._own or self._links.new_link(request.profile)
+        return own
+
+    def _shared_link(self, profile: Profile) -> LinkDriver:
+        held = self._held
+        if profile not in held:
+            if len(held) >= MAX_HELD_LINKS:
+                self._links.release(*held.popitem(), self._name)
+            held[profile] = self._links.acquire(profile, self._name)
+        return held[profile]
+
+
+def _put_back(request: LinkRequest, link: CommandLink, now: int) -> None:
+    link.put_back(request, request.replies, now)

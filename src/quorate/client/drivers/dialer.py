@@ -1,0 +1,44 @@
+"""Makes the connections that a core asks for."""
+
+import ssl
+from collections.abc import Callable
+from typing import NamedTuple
+
+from quorate.client.connection.access import tls_problem
+from quorate.client.connection.blocking import BlockingConnection, ParserOfReplies
+from quorate.client.core.engine.interface import Arguments
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.connecting import connect, connect_blocking
+from quorate.wire.resp_client import ReplyParser
+
+
+class Dialed(NamedTuple):
+    connection: BlockingConnection
+    login: Arguments = ()
+    """For credentials that are fetched anew for each connection."""
+
+
+class Dialer:
+    """Any exception of its methods is a failure of that attempt."""
+
+    def __init__(
+        self,
+        tls: ssl.SSLContext | None,
+        timeout_us: int,
+        new_parser: Callable[[], ParserOfReplies] = ReplyParser,
+    ) -> None:
+        self._tls = tls
+        self._timeout_s = timeout_us / 1e6
+        self._new_parser = new_parser
+
+    def dial_blocking(self, server: str) -> Dialed:
+        connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)
+        return Dialed(BlockingConnection(connected, server, self._tls, self._new_parser()))
+
+    async def dial(self, server: str) -> Dialed:
+        connected = await connect(parse_address(server), timeout_s=self._timeout_s)
+        return Dialed(BlockingConnection(connected, server, self._tls, self._new_parser()))
+
+    def lasting_problem(self, error: Exception) -> str:
+        """Describes an error that each attempt would meet, as with TLS; empty for any other."""
+        return tls_problem(error)

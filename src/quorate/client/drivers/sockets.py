@@ -1,0 +1,301 @@
+"""What the two drivers share: a core, its sockets, and the turn that connects them.
+
+A *turn* reads the sockets, runs what was posted, and does what the core asks. It never waits. A
+driver adds when to take a turn, and how a caller waits.
+
+Ctrl-C can interrupt a turn anywhere. During I/O, bytes may be lost, so the sockets are replaced.
+Inside the core, its state may be inconsistent, so the core is replaced. No write is executed twice
+then, but those in progress have an unknown outcome, and are not fenced.
+
+The process id is compared at each call, because a server such as uWSGI forks without Python's
+hooks. A child closes its copies of the sockets, which leaves the connections open, and gets a new
+core.
+"""
+
+import os
+import threading
+import weakref
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+from quorate.client.connection.blocking import BlockingConnection
+from quorate.client.core.engine.interface import (
+    CallingCore,
+    CallOutcome,
+    ClerkReady,
+    Connect,
+    Core,
+    DriverCall,
+    Ticket,
+)
+from quorate.client.core.engine.route import KnownCluster
+from quorate.client.core.engine.states import NEVER
+from quorate.client.core.errors import ClerkError, OutcomeUnknownError
+from quorate.client.drivers.dialer import Dialed, Dialer
+from quorate.runtime.clock import monotonic_us
+from quorate.wire.errors import ProtocolError
+
+CoreT = TypeVar("CoreT", bound=Core)
+
+_NOWHERE, _IN_IO, _IN_CORE = range(3)
+_NO_TICKET = Ticket(0)
+
+
+class SocketDriver(ABC, Generic[CoreT]):
+    """A `CoreDriver` with real sockets. It makes its core at the first use in each process."""
+
+    def __init__(
+        self, new_core: Callable[[], CoreT], dialer: Dialer, cluster: KnownCluster
+    ) -> None:
+        self.on_turn: Callable[[], object] | None = None
+        """Is called after each turn, for a core that has more to give than outcomes."""
+        self._new_core = new_core
+        self._dialer = dialer
+        self._cluster = cluster
+        self._is_closed = False
+        self._process = 0
+        self._start_locks: dict[int, threading.RLock] = {}
+        self._connections: dict[int, BlockingConnection] = {}
+        weakref.finalize(self, _close_all, self._connections).atexit = False
+
+    @property
+    def core(self) -> CoreT:
+        """For reading; a change has to be posted."""
+        self._enter_process()
+        return self._core
+
+    def submit(self, call: DriverCall) -> None:
+        self._post(call)
+
+    def abandon(self, call: DriverCall) -> None:
+        call.on_result = None
+        self._post(partial(self._abandon, call))
+
+    def post(self, action: Callable[[CoreT, int], object]) -> None:
+        self._post(action)
+
+    def _close_core(self) -> None:
+        self._is_closed = True
+        self.post(lambda core, now: core.close(now))
+
+    def _enter_process(self) -> None:
+        if (process := os.getpid()) != self._process:
+            with self._start_locks.setdefault(process, threading.RLock()):
+                if process != self._process:
+                    self._cluster.enter_process(process)
+                    self._start()
+                    self._process = process
+
+    def _start(self) -> None:
+        """Makes the state of one process."""
+        _close_all(self._connections)
+        self._attempts: dict[int, object] = {}
+        self._calls: dict[Ticket, DriverCall] = {}
+        self._posted: deque[DriverCall | Callable[[Any, int], object]] = deque()
+        self._ended: deque[DriverCall] = deque()
+        self._congested: set[int] = set()  # the connections with unsent bytes
+        self._wake_at = NEVER
+        self._stage = self._interrupted = _NOWHERE
+        self._replace_core()
+
+    def _replace_core(self) -> None:
+        self._core = self._new_core()
+        if self._is_closed:
+            self._core.close(monotonic_us())
+
+    # ------------------------------------------------------------------ a turn
+
+    def _turn(self, ready: Iterable[int]) -> None:
+        """Takes a turn in which these connections may be readable or writable."""
+        try:
+            if self._interrupted:
+                self._recover()
+            now = monotonic_us()
+            if now >= self._wake_at:
+                self._wake(now)
+            else:
+                for number in ready:
+                    self._transfer(number, now)
+            self._advance(now)
+            while self._posted:
+                self._advance(monotonic_us())
+        except BaseException:
+            self._interrupted = max(self._interrupted, self._stage)
+            raise
+        finally:
+            self._stage = _NOWHERE
+
+    def _wake(self, now: int) -> None:
+        for number, connection in list(self._connections.items()):
+            self._transfer(number, now)  # after a pause of this process, its node is not silent
+            if connection.take_progress():
+                self._core.progressed(number, now)
+        self._stage, self._wake_at = _IN_CORE, NEVER
+        self._core.wake(now)
+
+    def _transfer(self, number: int, now: int) -> None:
+        connection = self._connections.get(number)
+        if connection is None:
+            return
+        self._stage = _IN_IO
+        try:
+            replies = connection.take_replies()
+            if connection.outgoing:
+                self._flush(number, connection)
+        except (OSError, ProtocolError) as error:
+            self._stage = _IN_CORE
+            self._report_loss(number, error, self._core, now)
+            return
+        if replies is not None:
+            self._stage = _IN_CORE
+            if not replies:
+                self._core.progressed(number, now)
+            for reply in replies:
+                self._core.received(number, reply, now)
+
+    def _advance(self, now: int) -> None:
+        self._stage = _IN_CORE
+        core: Any = self._core
+        while self._posted:
+            if isinstance(posted := self._posted.popleft(), DriverCall):
+                self._begin(posted, core, now)
+            else:
+                posted(core, now)
+        ready: ClerkReady = core.take_ready()
+        for outcome in ready.outcomes:
+            if (call := self._calls.pop(outcome.ticket, None)) is not None:
+                call.outcome = outcome
+                if call.on_result is not None:
+                    self._ended.append(call)
+        self._stage = _IN_IO
+        if ready.requests or ready.disconnect or ready.connect:
+            self._carry_out(ready)
+        while self._ended:
+            call = self._ended.popleft()
+            if call.on_result is not None and call.outcome is not None:
+                call.on_result(call.outcome.result)
+        if self.on_turn is not None:
+            self.on_turn()
+
+    def _begin(self, call: DriverCall, core: CallingCore, now: int) -> None:
+        try:
+            call.ticket = core.call(call.request, now, call.deadline)
+            self._calls[call.ticket] = call
+        except ClerkError as error:
+            self._fail(call, error)
+
+    def _fail(self, call: DriverCall, error: ClerkError) -> None:
+        call.outcome = CallOutcome(_NO_TICKET, error)
+        self._ended.append(call)
+
+    def _abandon(self, call: DriverCall, core: CallingCore, now: int) -> None:
+        if call.ticket is not None and self._calls.get(call.ticket) is call:
+            if core.abandon(call.ticket, now):
+                del self._calls[call.ticket]
+            else:  # it has ended in this turn, and the outcome follows
+                call.on_result = lambda _: self.abandon(call)
+        elif call.outcome is not None and call.outcome.reply is not None:
+            core.put_back(call.request, call.outcome.reply, now)
+
+    def _carry_out(self, ready: ClerkReady) -> None:
+        for number in ready.disconnect:
+            if number in ready.final_requests and number in self._connections:
+                self._connections[number].send_last(ready.final_requests[number])
+            self._disconnect(number)
+        for to in ready.connect:
+            self._dial(to)
+        for number, requests in ready.requests.items():
+            connection = self._connections[number]
+            try:
+                connection.queue(requests)
+                self._flush(number, connection)
+            except OSError as error:
+                self._posted.append(partial(self._report_failed_send, number, error))
+
+    def _flush(self, number: int, connection: BlockingConnection) -> None:
+        connection.flush()
+        if bool(connection.outgoing) != (number in self._congested):
+            self._congested ^= {number}
+            self._watch(number, connection)
+
+    def _disconnect(self, number: int) -> None:
+        self._attempts.pop(number, None)
+        self._congested.discard(number)
+        if (connection := self._connections.pop(number, None)) is not None:
+            self._discard(connection)
+
+    def _disconnect_all(self) -> None:
+        for number in (*self._attempts, *self._connections):
+            self._disconnect(number)
+
+    def _dialed(
+        self, number: int, attempt: object, result: Dialed | Exception, core: Core, now: int
+    ) -> None:
+        if self._attempts.get(number) is not attempt:  # the core has dropped it
+            if isinstance(result, Dialed):
+                result.connection.close()
+            return
+        del self._attempts[number]
+        if isinstance(result, Dialed):
+            self._connections[number] = result.connection
+            self._watch(number, result.connection)
+            core.connected(number, now, result.login)
+        else:
+            problem = self._dialer.lasting_problem(result)
+            reason = problem or getattr(result, "strerror", None) or str(result)
+            core.connection_lost(number, now, reason, is_tls_problem=bool(problem))
+
+    def _report_failed_send(self, number: int, error: Exception, core: Core, now: int) -> None:
+        self._transfer(number, now)  # the node may have said why it has closed the connection
+        self._stage = _IN_CORE
+        self._report_loss(number, error, core, now)
+
+    def _report_loss(self, number: int, error: Exception, core: Core, now: int) -> None:
+        if isinstance(error, ProtocolError):
+            core.connection_lost(number, now, str(error))
+        else:
+            problem = self._dialer.lasting_problem(error)
+            core.connection_lost(number, now, problem, is_tls_problem=bool(problem))
+
+    def _recover(self) -> None:
+        self._stage = _IN_CORE
+        self._disconnect_all()
+        if self._interrupted == _IN_IO:
+            self._core.disconnected(monotonic_us())
+        else:
+            if self._core.is_putting_back:
+                self._cluster.outages.note_lost_element("the client was interrupted")
+            self._replace_core()
+            calls, self._calls = self._calls, {}
+            for call in calls.values():
+                if call.request.is_write:
+                    self._fail(call, OutcomeUnknownError("a call on its link was interrupted"))
+                else:
+                    self._posted.appendleft(call)
+        self._interrupted = _NOWHERE
+
+    # ------------------------------------------------------------------ what a driver adds
+
+    @abstractmethod
+    def _post(self, posted: DriverCall | Callable[[Any, int], object]) -> None:
+        """Adds to `_posted`, and sees to a turn."""
+
+    @abstractmethod
+    def _dial(self, to: Connect) -> None:
+        """Adds to `_attempts`, and later posts `_dialed`."""
+
+    @abstractmethod
+    def _watch(self, number: int, connection: BlockingConnection, /) -> None:
+        """Watches a connection for input, and for room while it is congested."""
+
+    @abstractmethod
+    def _discard(self, connection: BlockingConnection) -> None:
+        """Stops watching a connection, and aborts it."""
+
+
+def _close_all(connections: dict[int, BlockingConnection]) -> None:
+    while connections:
+        connections.popitem()[1].close()

@@ -1,0 +1,175 @@
+"""Keeps subscriptions running, so that they move to another node also while the program is busy."""
+
+import asyncio
+import contextlib
+import os
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from quorate.client.core.engine.route import KnownCluster
+from quorate.client.core.errors import NotExecutedError
+from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
+from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.dialer import Dialer
+from quorate.client.drivers.doorbell import Doorbell
+
+STOP_TIMEOUT_S = 1.0
+"""How long closing waits for a thread."""
+_CLOSED = "the subscription is closed"
+
+
+class _Submission(NamedTuple):
+    """The events of a `submit` that waits. A finalizer may call it, so they need no shared lock."""
+
+    stepped: threading.Event
+    returned: threading.Event
+
+
+class SubscriberThread:
+    """Runs a `SubscriberCore` in a thread. Any thread may use it.
+
+    It counts as closed in a forked process and while the interpreter exits, because its thread is
+    gone then, and may have left a lock held.
+
+    Args:
+        bell: is rung when `take` would not wait.
+    """
+
+    def __init__(
+        self,
+        core: SubscriberCore,
+        dialer: Dialer,
+        cluster: KnownCluster,
+        bell: Doorbell | None = None,
+    ) -> None:
+        self._driver = BlockingDriver(lambda: core, dialer, cluster)
+        self._core = self._driver.core
+        self._driver.on_turn = self._notify
+        self._bell = bell
+        self._changed = threading.Condition(self._driver.lock)
+        self._awaited: dict[SubscriberRequest, _Submission] = {}
+        self._process = os.getpid()
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._run, name="quorate subscriber", daemon=True)
+        self._thread.start()
+
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed or self._process != os.getpid() or sys.is_finalizing()
+
+    def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
+        """Sends a command. One that subscribes returns when it is in effect or has failed.
+
+        Args:
+            patience_s: it also returns if the thread takes no turn for this long. A finalizer
+                that runs in that thread may be waiting for a lock of the caller.
+        """
+        request = SubscriberRequest.of(words)
+        self._driver.post_to_reader(lambda core, now: core.submit(request, now))
+        if request.is_subscribe:
+            stepped, returned = threading.Event(), threading.Event()
+            self._awaited[request] = _Submission(stepped, returned)
+            try:
+                while not (request.is_done or self._is_closed) and stepped.wait(patience_s):
+                    stepped.clear()
+            finally:
+                del self._awaited[request]
+                returned.set()
+            if self._is_closed and not request.is_done:
+                raise NotExecutedError(_CLOSED)
+        return request
+
+    def wait(self, timeout_s: float | None) -> bool:
+        """Returns whether there is something to `take`, at the latest after the timeout."""
+        if self.is_closed:
+            return False
+        with self._changed:
+            self._changed.wait_for(lambda: self._core.has_unread or self._is_closed, timeout_s)
+            return self._core.has_unread and not self._is_closed
+
+    def take(self, timeout_s: float | None) -> Any:
+        """Returns what `SubscriberCore.take` does; None after the timeout, or when closed."""
+        if self.is_closed:
+            return None
+        with self._changed:
+            item = self._core.take() if self.wait(timeout_s) else None
+        # redis-py notes the handler of a channel only after `submit` has returned.
+        for request, submission in self._awaited.copy().items():
+            if request.is_done:
+                submission.returned.wait()
+        return item
+
+    def close(self) -> None:
+        if self.is_closed:
+            return
+        self._is_closed = True
+        self._driver.post_to_reader(SubscriberCore.close)
+        if threading.current_thread() is not self._thread:  # a finalizer runs in any thread
+            self._thread.join(STOP_TIMEOUT_S)
+
+    def _run(self) -> None:
+        try:
+            self._driver.wait_until(lambda: self._is_closed)
+        finally:
+            self._is_closed = True
+            self._driver.post(SubscriberCore.close)
+
+    def _notify(self) -> None:
+        if self._core.has_unread or self._is_closed:
+            if self._bell is not None:
+                self._bell.ring()
+            self._changed.notify_all()
+        for submission in tuple(self._awaited.values()):
+            submission.stepped.set()
+
+
+class AsyncSubscriber:
+    """Runs a `SubscriberCore` in an event loop; its methods are those of `SubscriberThread`."""
+
+    def __init__(self, core: SubscriberCore, dialer: Dialer, cluster: KnownCluster) -> None:
+        self._core = core
+        self._driver = AsyncDriver(lambda: core, dialer, cluster)
+        self.on_close: Callable[[AsyncSubscriber], object] = lambda _: None
+        self._awaited: set[SubscriberRequest] = set()
+        self._process = os.getpid()
+        self._is_closed = False
+
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed or self._process != os.getpid()
+
+    @property
+    def has_unread(self) -> bool:
+        return self._core.has_unread
+
+    async def submit(self, words: Words) -> SubscriberRequest:
+        request = SubscriberRequest.of(words)
+        self._driver.post(lambda core, now: core.submit(request, now))
+        if request.is_subscribe:
+            self._awaited.add(request)
+            try:
+                await self._driver.wait_until(lambda: request.is_done or self._is_closed)
+            finally:
+                self._awaited.remove(request)
+            if not request.is_done:
+                raise NotExecutedError(_CLOSED)
+        return request
+
+    async def take(self, timeout_s: float | None) -> Any:
+        if not self.has_unread and not self.is_closed:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._driver.wait_until(lambda: self.has_unread or self._is_closed)
+        if any(request.is_done for request in self._awaited):
+            await asyncio.sleep(0)  # redis-py notes a channel's handler after `submit` has returned
+        return self._core.take() if self.has_unread and not self.is_closed else None
+
+    async def close(self) -> None:
+        if not self.is_closed:
+            self._is_closed = True
+            self.on_close(self)
+            await self._driver.close()

@@ -1,0 +1,116 @@
+"""Connects as a plain connection of redis-py with the same options would, up to the greeting."""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from functools import partial
+from typing import Any
+
+import redis
+
+from quorate.client.connection.access import tls_problem
+from quorate.client.connection.blocking import BlockingConnection
+from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.pipelines.replies import FastParser
+from quorate.client.drivers.dialer import Dialed, Dialer
+from quorate.client.redis_py.errors import parse_error
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.connecting import connect, connect_blocking
+
+
+class RedisPyDialer(Dialer):
+    """Takes the class of redis-py's connections, and its arguments.
+
+    Each attempt makes such a connection, so renewed certificates and credentials are used.
+    """
+
+    def __init__(self, link_class: type[Any], options: dict[str, Any], timeout_us: int) -> None:
+        super().__init__(None, timeout_us, partial(FastParser, parse_error))
+        self._link_class = link_class
+        timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), self._timeout_s)
+        self._options = options | timeouts | {"retry": None, "health_check_interval": 0}
+
+    def dial_blocking(self, server: str) -> Dialed:
+        plain = self._plain_connection(server)
+        provider, tls = plain.credential_provider, None
+        login = login_of(plain, *provider.get_credentials()) if provider else ()
+        if not isinstance(plain, redis.connection.AbstractConnection):  # its event loop has ended
+            tls = _context_of(plain)
+            connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)
+        elif plain.redis_connect_func is None:
+            connected = plain._connect()  # type: ignore[no-untyped-call]  # noqa: SLF001 - with its TLS
+        else:
+            plain.connect()  # type: ignore[no-untyped-call]
+            connected = vars(plain)["_sock"]
+            vars(plain)["_sock"] = None
+        return Dialed(BlockingConnection(connected, server, tls, self._new_parser()), login)
+
+    async def dial(self, server: str) -> Dialed:
+        plain = self._plain_connection(server)
+        provider, tls = plain.credential_provider, _context_of(plain)
+        login: Arguments = ()
+        if hasattr(provider, "get_credentials_async"):
+            login = login_of(plain, *await provider.get_credentials_async())
+        elif provider:
+            login = login_of(plain, *provider.get_credentials())
+        if plain.redis_connect_func is None:
+            connected = await connect(parse_address(server), timeout_s=self._timeout_s)
+            return Dialed(BlockingConnection(connected, server, tls, self._new_parser()), login)
+        await plain.connect()
+        return Dialed(BlockingConnection(_relayed(plain), server, None, self._new_parser()), login)
+
+    def lasting_problem(self, error: Exception) -> str:
+        for cause in (error, error.__context__):
+            if isinstance(cause, ssl.SSLError) and tls_problem(cause):
+                return f"Error {cause.errno} connecting to the node. {cause}."
+        may_pass = isinstance(error, OSError | redis.ConnectionError | redis.TimeoutError)
+        return "" if may_pass and not isinstance(error, redis.AuthenticationError) else repr(error)
+
+    def _plain_connection(self, server: str) -> Any:
+        host, port = parse_address(server)
+        return self._link_class(**self._options | {"host": host, "port": port})
+
+
+def login_of(plain: Any, *credentials: Any) -> Arguments:
+    """Returns the command that logs in as this connection of redis-py would."""
+    if len(credentials) == 1 and str(plain.protocol) == "3":
+        credentials = ("default", *credentials)
+    return (b"AUTH", *[bytes(plain.encoder.encode(each)) for each in credentials])
+
+
+def _context_of(plain: Any) -> ssl.SSLContext | None:
+    return plain.ssl_context.get() if hasattr(plain, "ssl_context") else None
+
+
+_RELAYED_BYTES = 64 * 1024
+_relays: set[asyncio.Task[None]] = set()
+
+
+def _relayed(plain: Any) -> socket.socket:
+    """Returns a socket for the streams that a program's `redis_connect_func` has prepared."""
+    loop, (ours, theirs) = asyncio.get_running_loop(), socket.socketpair()
+    ours.setblocking(False)
+    reader, writer = plain._reader, plain._writer  # noqa: SLF001 - they may be encrypted
+
+    async def send() -> None:
+        with contextlib.suppress(OSError):
+            while data := await loop.sock_recv(ours, _RELAYED_BYTES):
+                writer.write(data)
+                await writer.drain()
+        writer.transport.abort()
+
+    async def relay() -> None:
+        sending = loop.create_task(send())
+        with ours, contextlib.suppress(OSError):
+            try:
+                while data := await reader.read(_RELAYED_BYTES):
+                    await loop.sock_sendall(ours, data)
+            finally:
+                sending.cancel()
+                await plain.disconnect(nowait=True)
+                await asyncio.wait([sending])
+
+    _relays.add(task := loop.create_task(relay(), name="quorate relay"))
+    task.add_done_callback(_relays.discard)
+    return theirs
