@@ -232,9 +232,9 @@ def test_forked_child_neither_holds_nor_releases_the_lock(clerk, name):
             status = 1
             try:
                 assert not held.is_held
-                for call in (held.release, clerk.lock("other").acquire):
-                    with pytest.raises(RuntimeError, match="belongs to the process"):
-                        call()
+                with pytest.raises(RuntimeError, match="belongs to the process"):
+                    held.release()
+                clerk.lock(f"{name}:other").acquire().release()
                 clerk.close()
                 status = 0
             finally:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
 from quorate.client.connection.encryption import Encryption
-from quorate.runtime.net.tcp import SentBytes, drop_unacknowledged, keep_alive
+from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 _REPLY_BYTES = 64 * 1024
@@ -58,7 +58,7 @@ class BlockingConnection:
         self._parser = parser or ReplyParser()
         self.outgoing = bytearray()
         self._replies: deque[ReceivedReply] = deque()
-        self._sent = SentBytes(connected)
+        self._sent = RequestBytes(connected)
         self._has_last_requests = False
 
     def close(self) -> None:

@@ -89,10 +89,6 @@ class SentBytes:
         """Counts bytes that are to be sent."""
         self._sent += size
 
-    def note_reply(self) -> None:
-        """Keeps the bytes so far from counting as later progress, without asking the system."""
-        self._acknowledged = self._sent
-
     def have_moved(self, *, waiting: int) -> bool:
         """Returns whether more bytes have been acknowledged since the last call.
 
@@ -102,6 +98,26 @@ class SentBytes:
         before = self._acknowledged
         self._acknowledged = self._sent - waiting - unacknowledged_bytes(self._connection)
         return self._acknowledged > before
+
+
+class RequestBytes(SentBytes):
+    """Counts as progress only the bytes on which the next reply may depend.
+
+    The system of a frozen server goes on acknowledging each further request.
+    """
+
+    def __init__(self, connection: socket.socket) -> None:
+        super().__init__(connection)
+        self._awaited = 0  # what was sent at the first check of this silence
+
+    def note_reply(self) -> None:
+        self._acknowledged, self._awaited = self._sent, 0
+
+    def have_moved(self, *, waiting: int) -> bool:
+        before = self._acknowledged
+        if not self._awaited and before < self._sent:
+            self._awaited = self._sent
+        return super().have_moved(waiting=waiting) and before < self._awaited
 
 
 def drop_unacknowledged(connection: socket.socket) -> None:

@@ -199,7 +199,8 @@ class ServerConnections:
         link = self._links.get(number)
         if link is None:
             return ()
-        self.note_failure(link.server, "the connection was lost", now)
+        if not link.is_failed:  # else the node has said why
+            self.note_failure(link.server, "the connection was lost", now)
         return self._end(link, now)
 
     def received(self, number: int, reply: ReceivedReply, now: int) -> Any:

@@ -1,0 +1,157 @@
+"""Callers that share a link, leave it, and meet a silent node; with real nodes in virtual time."""
+
+import pytest
+from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
+from tests.node.memory_cluster import SECOND
+
+from quorate import AuthenticationError, NotExecutedError, OutcomeUnknownError
+from quorate.client.core.pipelines.pinned import PinnedLink
+from quorate.client.core.pipelines.replies import RawParser
+
+
+def record(driver):
+    sent = []
+    driver.fault = sent.extend
+    return sent
+
+
+def test_waiting_writes_are_one_batch():
+    driver = Driver(started())
+    driver.call("SET n 0")
+    sent = record(driver)
+    calls = [driver.start("INCR n"), driver.start("NONSENSE"), driver.start("INCR n", "INCR n")]
+    driver.run_until(lambda: all(calls))
+    assert (calls[0], calls[1][0][0].code, calls[2]) == ([[1]], "ERR", [[2, 3]])
+    assert len(sent) == 1
+
+
+def test_sent_batch_is_finished_unchanged_and_an_unsent_write_is_dropped():
+    driver = Driver(started())
+    driver.start("APPEND k a", caller=(early := driver.new_caller()))
+    driver.start("APPEND k b", caller=(late := driver.new_caller()))
+    staying = driver.start("APPEND k c")
+    early.leave()
+    driver.lose_reply(late.leave)
+    driver.run_until(lambda: staying)
+    assert (staying, driver.call("GET k")) == ([[2]], [b"bc"])
+
+
+def test_deadline_tells_each_caller_whether_its_write_was_sent():
+    cluster = started()
+    driver = Driver(cluster)
+    driver.lose_reply(lambda: crash_all(cluster))
+    sent = driver.start("INCR n", deadline=cluster.now + SECOND)
+    driver.run_until(lambda: cluster.down)
+    unsent = driver.start("INCR n", deadline=cluster.now + SECOND)
+    driver.run_until(lambda: sent and unsent)
+    assert [type(*sent), type(*unsent)] == [OutcomeUnknownError, NotExecutedError]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_pop_with_an_unknown_outcome_is_put_back_after_a_long_outage(protocol):
+    cluster = started()
+    driver = Driver(cluster, timeout_s=3)
+    driver.caller.state.sender.profile = driver.route.profile._replace(protocol=protocol)
+    driver.call("RPUSH l a b c d e f", "ZADD z 0.1 a 2 b 3 c inf d", "SADD s a b c")
+    reads = ("LRANGE l 0 -1", "ZRANGE z 0 -1 WITHSCORES", "SCARD s")
+    before = driver.call(*reads)
+    for pops in (
+        ["BRPOP l 0"],
+        ["LPOP l", "LPOP l 2", "RPOP l", "LMPOP 1 l RIGHT COUNT 2", "LPOP none"],
+        ["ZPOPMIN z", "ZPOPMAX z 2", "ZMPOP 1 z MIN", "SPOP s", "SPOP s 2"],
+    ):
+        driver.lose_reply(lambda: crash_all(cluster))
+        with pytest.raises(OutcomeUnknownError):
+            driver.call(*pops)
+        driver.idle(20 * SECOND)
+        repair(cluster)
+        driver.run_until(lambda: not driver.core.is_putting_back)
+        assert driver.call(*reads) == before
+
+
+@pytest.mark.parametrize("fault", ["frozen", "cut off"])
+@pytest.mark.parametrize("leads", [False, True])
+def test_silent_node_is_left_within_a_second(fault, leads):
+    cluster = started()
+    node = next(each.id for each in cluster.up if (each is cluster.leader) == leads)
+    driver = Driver(cluster)
+    driver.known.preferred = f"client:{node}"
+    driver.call("INCR n")
+    cluster.isolate(node)
+    driver.frozen = {node} if fault == "frozen" else set()
+    ended = driver.start("INCR n")
+    driver.idle(SECOND)
+    assert driver.core.current_server != f"client:{node}"
+    driver.run_until(lambda: ended)
+    assert ended == [[2]]
+
+
+def test_slow_node_that_knows_the_leader_gets_no_request_twice():
+    driver = Driver(started())
+    driver.call("PING")
+    driver.link.send = lambda *_: None
+    sent = record(driver)
+    driver.start("GET k")
+    driver.idle(2 * SECOND)
+    assert (b"QUORATE.BUSY",) in sent
+    assert sent.count((b"GET", b"k")) == 1
+
+
+def test_new_link_knows_the_members_that_another_has_learned():
+    cluster = started()
+    first = Driver(cluster)
+    first.call("PING")
+    cluster.crash(cluster[1])
+    assert Driver(cluster, known=first.known).call("INCR n") == [1]
+
+
+def test_missing_login_is_a_refusal():
+    cluster = started()
+    Driver(cluster).call("ACL SETUSER default >secret")
+    with pytest.raises(AuthenticationError) as raised:
+        Driver(cluster).call("INCR n")
+    assert raised.value.reply.code == "NOAUTH"
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_raw_replies_are_the_bytes_of_a_node(protocol):
+    lines = [
+        "FLUSHALL",
+        "LPOP l",
+        "LPOP l 2",
+        "HSET h f 1",
+        "INCR h",
+        "HGETALL h",
+        "ZINCRBY z 1.5 m",
+    ]
+    lines += ["TYPE z", "BZPOPMIN z 0", "LLEN h"]
+    cluster = started()
+    plain = cluster[1].connect()
+    for batch in ([f"HELLO {protocol}"], lines):
+        for line in batch:
+            plain.send(*line.split())
+        cluster.run(SECOND // 2)
+        expected = plain.take()
+    driver = Driver(cluster)
+    driver.new_parser = RawParser
+    driver.caller.state.sender.profile = driver.route.profile._replace(protocol=protocol)
+    replies = [reply.data for reply in driver.call(*lines)]
+    assert b"".join(replies) == expected
+    parser = RawParser()
+    assert [each.data for byte in expected for each in parser.receive(bytes([byte]))] == replies
+
+
+def test_pinned_link_ends_with_its_node():
+    class PinnedDriver(Driver):
+        def new_core(self, rng):
+            return PinnedLink(self.route, rng, lambda reply: reply != b"OK")
+
+    cluster = started()
+    driver = PinnedDriver(cluster)
+    driver.core.submit([b"MONITOR"], cluster.now)
+    driver.run_until(lambda: driver.core.unread)
+    Driver(cluster).call("GET seen")
+    driver.run_until(lambda: b"seen" in driver.core.unread[-1])
+    cluster.crash(cluster[1])
+    driver.run_until(lambda: driver.core.failure)

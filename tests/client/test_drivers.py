@@ -1,0 +1,160 @@
+"""The two drivers where Python is served: threads, greenlets, signals and event loops."""
+
+import asyncio
+import contextlib
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+from tests.client.test_quorate_redis import done, make, python  # noqa: F401 - a fixture
+from tests.integration.lossy_proxy import losing_reply
+from tests.support.event_loops import on_both_loops
+from tests.support.eventually import HANG_S, eventually
+
+import quorate
+import quorate.asyncio
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [quorate.Clerk, quorate.Redis])
+def test_threads_share_a_link_and_its_entries(one_node, key, kind):
+    with kind(one_node.servers[0]) as client, ThreadPoolExecutor(16) as threads:
+        client.append(key, "x")
+        with one_node.redis(1) as plain:
+            entries = one_node.status(1).commit_index
+            connections = len(plain.client_list())
+            lengths = sorted(threads.map(lambda _: client.append(key, "x"), range(480)))
+            assert len(plain.client_list()) <= connections + 1  # perhaps a probe
+    assert lengths == list(range(2, 482))
+    assert one_node.status(1).commit_index - entries < 360
+
+
+GEVENT = """
+from gevent import monkey; monkey.patch_all()
+import gevent, sys, quorate
+server, key = sys.argv[1:]
+with quorate.Clerk(server) as clerk, quorate.Redis(server) as store, clerk.subscribe(key) as news:
+    waiting = gevent.spawn(store.blpop, key + ":jobs")
+    calls = [gevent.spawn(call, key) for call in (clerk.increment, store.incr) * 50]
+    assert sorted(call.get() for call in calls) == list(range(1, 101))
+    with gevent.Timeout(0.05, False):
+        clerk.list(key + ":none").pop_front(wait=1000)
+    clerk.list(key + ":jobs").push_back("job")
+    store.publish(key, "message")
+    print(waiting.get()[1], news.receive().data)
+"""
+
+
+@pytest.mark.long
+def test_clients_work_under_gevent(one_node, key):
+    result = python(GEVENT, one_node.servers[0], key)
+    assert (result.stdout, result.stderr) == ("b'job' b'message'\n", "")
+
+
+def test_signal_handler_may_call_inside_a_call(one_node, key):
+    handled = threading.Event()
+
+    def interrupt():
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        handled.wait(HANG_S)
+
+    with contextlib.ExitStack() as stack:
+        port = stack.enter_context(losing_reply(one_node.address(1), b"INCRBY", interrupt))
+        store = stack.enter_context(quorate.Redis("127.0.0.1", port))
+        before = signal.signal(signal.SIGUSR1, lambda *_: (store.incr(key), handled.set()))
+        stack.callback(signal.signal, signal.SIGUSR1, before)
+        assert [store.incr(key), store.incr(key)] == [1, 3]
+
+
+def test_asyncio_clients_work_in_a_second_run(one_node, key):
+    clerk, store = (
+        quorate.AsyncClerk(one_node.servers),
+        quorate.asyncio.Redis(host=one_node.servers),
+    )
+
+    async def work():
+        async with clerk.lock(key):
+            await store.rpush(key, "a", "b")
+            return (await store.blpop(key))[1], await clerk.list(key).pop_front(wait=1)
+
+    assert [asyncio.run(work()) for _ in range(2)] == [(b"a", b"b")] * 2
+    asyncio.run(clerk.close())
+    asyncio.run(store.aclose())
+
+
+@on_both_loops
+async def test_cancellation_at_any_turn_ends_a_pop_and_loses_nothing(one_node, key):
+    async with quorate.asyncio.Redis(host=one_node.servers) as store:
+        await store.rpush(key, "job")
+        for turns in (*range(10), 20, 40, 80, 160):
+            worker = asyncio.ensure_future(store.blpop(key))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            if worker.cancel():
+                with pytest.raises(asyncio.CancelledError):
+                    await worker
+                assert await store.lrange(key, 0, -1) == [b"job"]
+                await store.blpop(key)
+            await store.rpush(key, "job")
+
+
+@pytest.mark.parametrize("kind", ["Clerk", "Redis"])
+def test_cancelled_pop_is_put_back_after_its_loop_has_ended(one_node, key, kind):
+    popped, ended = threading.Event(), threading.Event()
+
+    async def work(server):
+        if kind == "Clerk":
+            pop = quorate.AsyncClerk(server).list(key).pop_back()
+        else:
+            pop = quorate.asyncio.Redis(host=server).rpop(key)
+        task = asyncio.ensure_future(pop)
+        await asyncio.to_thread(popped.wait)
+        return task  # which the end of the loop cancels
+
+    with (
+        losing_reply(one_node.address(1), b"RPOP", lambda: popped.set() or ended.wait()) as port,
+        one_node.redis(1) as plain,
+    ):
+        plain.rpush(key, "a", "b")
+        task = asyncio.run(work(f"127.0.0.1:{port}"))
+        ended.set()
+        left = [b"a", b"b"] if task.cancelled() else [b"a"]
+        eventually(lambda: plain.lrange(key, 0, -1) == left, "the element is back")
+
+
+@pytest.mark.long
+async def test_further_requests_do_not_hide_a_frozen_node(healed_cluster, key):
+    """Its system acknowledges each, which counted as progress."""
+    node = healed_cluster.followers()[0]
+    options = {"socket_timeout": 10 * HANG_S, "max_connections": 100_000}
+    async with quorate.asyncio.Redis(
+        host=f"127.0.0.1:{healed_cluster.port(node)}", **options
+    ) as store:
+        await store.incr(key)
+        with healed_cluster.paused(node):
+            calls = [asyncio.ensure_future(store.incr(key))]
+            while not (await asyncio.wait(calls, timeout=0.05))[0]:
+                calls.append(asyncio.ensure_future(store.get(key)))
+            assert (await asyncio.gather(*calls))[0] == 2
+
+
+async def test_hooks_of_redis_py_prepare_each_connection(one_node, make):  # noqa: F811
+    admin = make(host=one_node.servers)
+    await done(admin.execute_command("ACL SETUSER provided on >secret +@all"))
+    provider = redis.UsernamePasswordCredentialProvider("provided", "secret")
+
+    def greet(connection):
+        connection.credential_provider = provider
+        return connection.on_connect()
+
+    async def greet_async(connection):
+        await greet(connection)
+
+    hook = greet if isinstance(admin, redis.Redis) else greet_async
+    for options in ({"credential_provider": provider}, {"redis_connect_func": hook}):
+        client = make(host=one_node.servers, decode_responses=True, **options)
+        assert await done(client.acl_whoami()) == "provided"
