@@ -129,7 +129,7 @@ def test_cancelled_pop_is_put_back_after_its_loop_has_ended(one_node, key, kind)
 @pytest.mark.long
 async def test_further_requests_do_not_hide_a_frozen_node(healed_cluster, key):
     """Its system acknowledges each, which counted as progress."""
-    node = healed_cluster.followers()[0]
+    node = (await asyncio.to_thread(healed_cluster.followers))[0]
     options = {"socket_timeout": 10 * HANG_S, "max_connections": 100_000}
     async with quorate.asyncio.Redis(
         host=f"127.0.0.1:{healed_cluster.port(node)}", **options

@@ -87,8 +87,9 @@ def test_silent_node_is_left_within_a_second(fault, leads):
     assert ended == [[2]]
 
 
-def test_slow_node_that_knows_the_leader_gets_no_request_twice():
+def test_slow_leader_gets_no_request_twice():
     driver = Driver(started())
+    driver.known.preferred = f"client:{driver.cluster.leader.id}"
     driver.call("PING")
     driver.link.send = lambda *_: None
     sent = record(driver)
@@ -109,6 +110,7 @@ def test_new_link_knows_the_members_that_another_has_learned():
 def test_missing_login_is_a_refusal():
     cluster = started()
     Driver(cluster).call("ACL SETUSER default >secret")
+    cluster.run(SECOND)
     with pytest.raises(AuthenticationError) as raised:
         Driver(cluster).call("INCR n")
     assert raised.value.reply.code == "NOAUTH"

@@ -8,9 +8,11 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Any, Protocol
 
+import hiredis
+
 from quorate.client.connection.encryption import Encryption
 from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive
-from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
+from quorate.wire.resp_client import ReceivedReply, ReplyParser
 
 _REPLY_BYTES = 64 * 1024
 _STREAM_BYTES = 1024 * 1024
@@ -55,6 +57,7 @@ class BlockingConnection:
             if not connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
                 keep_alive(connected)
         self._encryption = Encryption(server, tls)
+        self._is_encrypted = tls is not None
         self._parser = parser or ReplyParser()
         self.outgoing = bytearray()
         self._replies: deque[ReceivedReply] = deque()
@@ -126,7 +129,7 @@ class BlockingConnection:
 
     def _timeout_text(self, events: int) -> str:
         """Returns the text that a socket of the standard library has."""
-        if not self._encryption.is_on:
+        if not self._is_encrypted:
             return "timed out"
         if self._encryption.is_in_handshake:
             return "The handshake operation timed out"
@@ -139,7 +142,11 @@ class BlockingConnection:
 
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Adds commands for `flush` to send."""
-        self._add(self._encryption.send(encode_commands(commands)))
+        data = b"".join(map(hiredis.pack_command, map(tuple, commands)))  # type: ignore[arg-type]  # wrong stub
+        if self._is_encrypted:
+            data = self._encryption.send(data)
+        self.outgoing += data
+        self._sent.add(len(data))
 
     def flush(self) -> None:
         """Sends as many of the queued bytes as the socket accepts."""
@@ -168,11 +175,10 @@ class BlockingConnection:
             if self._encryption.is_in_handshake:
                 raise ConnectionAbortedError("TLS/SSL connection has been closed (EOF)")
             raise ConnectionResetError("it has closed the connection")
+        if not self._is_encrypted:
+            return data
         plain, answer = self._encryption.receive(data)
         if answer:
-            self._add(answer)
+            self.outgoing += answer
+            self._sent.add(len(answer))
         return plain
-
-    def _add(self, data: bytes) -> None:
-        self.outgoing += data
-        self._sent.add(len(data))

@@ -28,10 +28,6 @@ class Encryption:
         self._unsent = b""
 
     @property
-    def is_on(self) -> bool:
-        return self._session is not None
-
-    @property
     def is_in_handshake(self) -> bool:
         return self._session is not None and not self._session.is_established
 

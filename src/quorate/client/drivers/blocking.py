@@ -77,10 +77,8 @@ class BlockingDriver(SocketDriver[CoreT]):
         """Submits a call, and returns its result. After an exception, `abandon` the call."""
         if os.getpid() != self._process:
             self._enter_process()
-        if not self._wait(lambda: call.outcome, NEVER, call):
-            return self._complete_nested(call)
-        assert call.outcome is not None
-        return call.outcome.result
+        self._wait(call, NEVER)
+        return self._complete_nested(call) if call.outcome is None else call.outcome.result
 
     def wait_until(self, condition: Callable[[], object], deadline: int | None = None) -> None:
         """Runs the core until the condition holds after a turn, or until the deadline.
@@ -88,7 +86,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         It returns at once if this thread is inside the driver already.
         """
         self._enter_process()
-        self._wait(condition, NEVER if deadline is None else deadline, None)
+        self._wait(condition, NEVER if deadline is None else deadline)
 
     def post_to_reader(self, action: Callable[[CoreT, int], object]) -> None:
         """Like `post` for a driver that a thread keeps running, but takes no lock and no turn."""
@@ -119,38 +117,14 @@ class BlockingDriver(SocketDriver[CoreT]):
 
     # ------------------------------------------------------------------ waiting
 
-    def _wait(self, is_done: Callable[[], object], deadline: int, call: DriverCall | None) -> bool:
-        """Returns False if this thread cannot wait here."""
+    def _wait(self, goal: DriverCall | Callable[[], object], deadline: int) -> None:
+        """Submits a call and waits for it, or waits for a condition, unless this thread cannot."""
         me = threading.get_ident()
-        if me in self._threads or (sys.is_finalizing() and self._threads):
-            return False  # at exit, other threads stop wherever they are
-        ready: Iterable[int] | None = None
-        unsent = call
+        if self._threads and (me in self._threads or sys.is_finalizing()):
+            return  # at exit, other threads stop wherever they are
         try:
             self._threads.add(me)
-            while True:
-                with self.lock:
-                    if self._stage:
-                        return False
-                    if self._reader == me:
-                        self._reader = None
-                    if unsent is not None:
-                        self._posted.append(unsent)
-                        unsent = None
-                    if ready is None:  # a connection may have ended since the last call
-                        ready = list(self._connections) if self._reader is None else ()
-                    self._take_turn(ready)
-                    if is_done() or (now := monotonic_us()) >= deadline:
-                        return True
-                    pause = self._prepare_pause(me, is_done, call)
-                    until = self._wake_at if self._reader == me else now + MAX_SLEEP_US
-                if self._cluster.outages.notices:
-                    log_outages(self._cluster.outages)
-                ready = pause(min(until - now, deadline - now, MAX_SLEEP_US) / 1e6)
-                if self._process != os.getpid():  # a greenlet outlives a fork
-                    raise RuntimeError("this call belongs to the parent process")
-                if call is not None and call.outcome is not None:
-                    return True
+            self._take_turns(me, goal, deadline)
         finally:
             try:
                 self._leave(me)
@@ -158,22 +132,55 @@ class BlockingDriver(SocketDriver[CoreT]):
                 self._leave(me)
                 raise
 
-    def _prepare_pause(
-        self, me: int, is_done: Callable[[], object], call: DriverCall | None
-    ) -> Callable[[float], Iterable[int]]:
-        """Returns a function that waits for some seconds, and returns the ready connections."""
-        if self._reader is None:
-            self._reader = me
-            self._sleepers.pop(me, None)
-            self._wake_at = self._core.deadline() or NEVER
-            return partial(self._poll, self._selector or self._new_selector())
-        gate = self._sleepers[me] = threading.Lock()
+    def _take_turns(self, me: int, goal: Any, deadline: int) -> None:
+        is_unsent = is_call = type(goal) is DriverCall
+        ready: Iterable[int] = ()
+        while True:
+            with self.lock:
+                if self._stage:
+                    return
+                if is_unsent:
+                    is_unsent = False
+                    self._posted.append(goal)
+                    if self._reader is None and goal.request.is_write:
+                        ready = list(self._connections)  # on a lost one, it would be in doubt
+                elif self._reader == me:
+                    self._reader = None
+                now = self._take_turn(ready)
+                if (goal.outcome if is_call else goal()) or now >= deadline:
+                    return
+                gate = None if self._reader is None else self._new_gate(me, goal)
+                until = min(deadline, now + MAX_SLEEP_US)
+                if gate is None:
+                    self._reader = me
+                    self._wake_at = self._core.deadline() or NEVER
+                    selector, until = (
+                        self._selector or self._new_selector(),
+                        min(until, self._wake_at),
+                    )
+            if self._cluster.outages.notices:
+                log_outages(self._cluster.outages)
+            if gate is None:
+                ready = self._poll(selector, (until - now) / 1e6)
+            else:
+                ready = () if gate.acquire(timeout=(until - now) / 1e6) else list(self._connections)
+            if (
+                self._process != os.getpid() or me not in self._threads
+            ):  # a greenlet outlives a fork
+                raise RuntimeError("this call belongs to the parent process")
+            if is_call and goal.outcome is not None:
+                return
+
+    def _new_gate(self, me: int, goal: DriverCall | Callable[[], object]) -> "threading.Lock":
+        """Returns a lock that is released when the goal is reached, or a reader is needed."""
+        gate = threading.Lock()
         gate.acquire()
-        if call is None:
-            self._conditions[me] = is_done
+        self._sleepers[me] = gate
+        if isinstance(goal, DriverCall):
+            goal.on_result = lambda _: self._wake_sleeper(me)
         else:
-            call.on_result = lambda _: self._wake_sleeper(me)
-        return lambda seconds: () if gate.acquire(timeout=seconds) else list(self._connections)
+            self._conditions[me] = goal
+        return gate
 
     def _poll(self, selector: selectors.BaseSelector, seconds: float) -> list[int]:
         ready = []
@@ -258,14 +265,14 @@ class BlockingDriver(SocketDriver[CoreT]):
                 if not self._threads:
                     self._rest()
 
-    def _take_turn(self, ready: Iterable[int]) -> None:
+    def _take_turn(self, ready: Iterable[int]) -> int:
         if self._reader is None:
-            self._turn(ready)
+            now = self._turn(ready)
             while self._discarded:
                 self._discarded.pop().abort()
         else:
             wake_at, calls = self._wake_at, len(self._calls) + len(self._posted)
-            self._turn(ready)
+            now = self._turn(ready)
             has_news = ready or self._wake_at != wake_at or len(self._calls) != calls
             if has_news or self._selector is None or (self._core.deadline() or NEVER) < wake_at:
                 self._ring()
@@ -273,6 +280,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             for thread, is_done in list(self._conditions.items()):
                 if is_done():
                     self._wake_sleeper(thread)
+        return now
 
     def _ring(self) -> None:
         if self._threads and self._bell is not None:

@@ -108,8 +108,8 @@ class SocketDriver(ABC, Generic[CoreT]):
 
     # ------------------------------------------------------------------ a turn
 
-    def _turn(self, ready: Iterable[int]) -> None:
-        """Takes a turn in which these connections may be readable or writable."""
+    def _turn(self, ready: Iterable[int]) -> int:
+        """Takes a turn in which these connections may be ready; returns when it began."""
         try:
             if self._interrupted:
                 self._recover()
@@ -127,6 +127,7 @@ class SocketDriver(ABC, Generic[CoreT]):
             raise
         finally:
             self._stage = _NOWHERE
+        return now
 
     def _wake(self, now: int) -> None:
         for number, connection in list(self._connections.items()):

@@ -72,7 +72,8 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         self._is_in_use = True
         if self._subscriber is None and self._waiting is None:
             self._replies.clear()
-            self._subscribe_again()
+            if self._has_lost_subscriptions:
+                self._subscribe_again()
 
     def disconnect(self, *_: Any, **__: Any) -> None:
         self._is_in_use = False
@@ -95,7 +96,8 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
 
     def send_packed_command(self, commands: list[Words], *_: Any, **__: Any) -> None:
         self._is_in_use = True
-        self._finish_waiting()
+        if (waiting := self._waiting) is not None:
+            self._finish_waiting(waiting)
         try:
             if self._is_for_subscriber(commands):
                 if sys.is_finalizing():  # threads no longer run, and the subscriptions end anyway
@@ -141,14 +143,13 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
 
         self._waiting = _CallThread(wait)
 
-    def _finish_waiting(self) -> None:
-        if (waiting := self._waiting) is not None:
-            try:
-                waiting.wait()
-            except BaseException:
-                self.disconnect()  # as redis-py does, or the next command would get this reply
-                raise
-            self._waiting = None
+    def _finish_waiting(self, waiting: _CallThread) -> None:
+        try:
+            waiting.wait()
+        except BaseException:
+            self.disconnect()  # as redis-py does, or the next command would get this reply
+            raise
+        self._waiting = None
 
     def _put_back_unread(self) -> None:
         reply = self._replies.pop() if self._replies else None
@@ -160,7 +161,8 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
     # ------------------------------------------------------------------ reading
 
     def can_read(self, timeout: float | None = 0) -> bool:
-        self._subscribe_again()
+        if self._has_lost_subscriptions:
+            self._subscribe_again()
         if (waiting := self._waiting) is not None:
             waiting.wait(timeout)
         subscriber = self._subscriber
@@ -169,7 +171,8 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         return bool(self._replies)
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
-        self._finish_waiting()
+        if (waiting := self._waiting) is not None:
+            self._finish_waiting(waiting)
         subscriber = self._subscriber
         if subscriber is not None and not self._replies:
             self._add_received(subscriber.take(None))

@@ -80,7 +80,7 @@ class OnceConnection(Generic[LinkDriver]):
     ) -> None:
         self.gaps = 0
         self._unconnected = plain = link_class(**options)
-        for name in ("host", "port", "db", "pid", "should_reconnect"):  # asked for in each call
+        for name in ("host", "port", "db", "pid", "re_auth", "should_reconnect"):  # for speed
             if hasattr(plain, name) and not hasattr(type(self), name):
                 setattr(self, name, getattr(plain, name))
         self._was_disconnected = False
@@ -112,17 +112,16 @@ class OnceConnection(Generic[LinkDriver]):
     def retry(self, _: object) -> None:
         """Ignores `set_retry`."""
 
-    def pack_command(self, *arguments: Any) -> list[Words]:
-        return self.pack_commands([arguments])
+    def pack_command(self, name: str | bytes, *arguments: Any) -> list[Words]:
+        encoder = self._unconnected.encoder
+        words = (name.encode() if isinstance(name, str) else name).split() or [b""]
+        for argument in arguments:
+            words.append(argument if type(argument) is bytes else bytes(encoder.encode(argument)))
+        return [words]
 
     def pack_commands(self, commands: Iterable[Sequence[Any]]) -> list[Words]:
         """Returns the arguments of each command, for `send_packed_command`."""
-        encode = self._unconnected.encoder.encode
-        return [
-            ((name.encode() if isinstance(name, str) else name).split() or [b""])
-            + [bytes(encode(argument)) for argument in arguments]
-            for name, *arguments in commands
-        ]
+        return [self.pack_command(*command)[0] for command in commands]
 
     # ------------------------------------------------------------------ calls
 

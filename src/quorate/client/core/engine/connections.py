@@ -10,8 +10,9 @@ timeout, or earlier if it loses a race:
 1. After `RACE_AFTER_US`, a probe asks it whether it is busy. If so, the silence begins anew:
    another node would wait for the same writes, or begin a long read again.
 2. Soon afterwards a *rival* is greeted. A reply of the silent node still ends the race.
-3. The rival takes over if the probe has no answer, or names another leader. So a cluster that is
-   only slow gets no request twice. The next race waits twice as long, until a request succeeds.
+3. The rival takes over if the probe has no answer, or names another leader. Otherwise the race is
+   repeated, and then a follower also loses to its leader. So a leader that is only slow gets no
+   request twice. After a takeover the wait doubles, until a request succeeds.
 
 After a Clerk's write has timed out at a node, that node is asked again before any other, because
 it may still be working on the write: a large value takes long on a slow line, and another node
@@ -42,6 +43,7 @@ from quorate.client.core.engine.states import (
     IDENTITY_QUERIES,
     IDENTITY_QUERY,
     LEADER_QUERY,
+    LEADERS_ROUND,
     NEVER,
     SERVERS_QUERY,
     USER_QUERY,
@@ -556,8 +558,7 @@ class ServerConnections:
             elif link.in_flight and now >= self._probe_at(link):
                 self._begin_probe(link, now)
             elif link.in_flight and link.probe is not None and now >= link.probe.rival_at:
-                link.probe.rival_at = NEVER
-                self._begin_rival(link, now)
+                self._begin_rival(link.probe, now)
 
     def _probe_at(self, link: Serving) -> int:
         if link.probe is not None:
@@ -573,11 +574,13 @@ class ServerConnections:
 
     def _begin_probe(self, link: Serving, now: int) -> None:
         probe, wait_us = link.probe, self._race_wait_us()
+        rounds = 0 if probe is None else probe.round
         if probe is None or probe not in self._probes.values():  # else it still awaits its answer
             queries = [BUSY_QUERY, LEADER_QUERY] if link.may_race else [BUSY_QUERY]
             probe = link.probe = BusyProbe(link, deque(queries), now + wait_us // _RACE_STEPS)
             self._probes[self._order_connection(link.server)] = probe
         if link.may_race:
+            probe.round = rounds + 1
             probe.rival_at = now + wait_us // _RACE_STEPS
             probe.repeat_at = now + max(wait_us, (now - link.silent_since) // 2)
 
@@ -591,10 +594,14 @@ class ServerConnections:
             probe.link.bytes_moved(now)
             self._double_race_wait()
 
-    def _begin_rival(self, link: Serving, now: int) -> None:
+    def _begin_rival(self, probe: BusyProbe, now: int) -> None:
+        link, probe.rival_at = probe.link, NEVER
         self._adopt_members()
         attempted = [attempt.server for attempt in self._attempts.values()]
-        server = self._servers.take_rival([link.server, *attempted])
+        excluded = [link.server, *attempted]
+        server = probe.leader if probe.round == LEADERS_ROUND else None
+        if server is None or server in excluded:
+            server = self._servers.take_rival(excluded)
         if server is not None:
             self._connect_to(server, Purpose.RIVAL, now)
 
@@ -604,7 +611,7 @@ class ServerConnections:
             probe = link.probe
             if probe is None or now < probe.due_at or not link.may_race or rival.is_removed:
                 continue
-            if link.in_flight and probe.loses_to(leader):
+            if link.in_flight and probe.loses_to(rival.server, leader):
                 self._servers.mark_unreachable(link.server)
                 self._mark_failed(link, "no reply", now)
                 self._double_race_wait()

@@ -23,6 +23,8 @@ from quorate.client.core.engine.server_choice import Purpose
 from quorate.wire.cluster_identity import CLUSTER_QUERIES
 
 NEVER = 2**61
+LEADERS_ROUND = 2
+"""In this round of a race the leader is the rival: a follower notices late that it is cut off."""
 
 
 class ClusterQuery(msgspec.Struct, frozen=True, eq=False):
@@ -125,12 +127,14 @@ class BusyProbe(msgspec.Struct, eq=False):
     rival_at: int = NEVER
     """When to connect to another node."""
     repeat_at: int = NEVER
+    round: int = 0
 
     @property
     def is_needed(self) -> bool:
         """Whether it has no answer, and the node is still silent."""
         return self.link.probe is self and bool(self.link.in_flight) and bool(self.queries)
 
-    def loses_to(self, rivals_leader: str | None) -> bool:
-        """Whether the silent node does not answer at all, or lacks the leader of its rival."""
-        return bool(self.queries) or rivals_leader not in {None, self.leader}
+    def loses_to(self, rival: str, rivals_leader: str | None) -> bool:
+        if self.queries or rivals_leader not in {None, self.leader}:
+            return True
+        return self.round >= LEADERS_ROUND and rival == rivals_leader != self.link.server

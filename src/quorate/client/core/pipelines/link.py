@@ -123,6 +123,7 @@ class CommandLink(RoutedCore):
         self._calls[ticket] = request
         (self._unbatched if request.repeat is _IN_SESSION else self._unsent)[request] = None
         if deadline is not None:
+            request.has_deadline = True
             self._deadlines.add(ticket, deadline)
         if request.generation is not None and request.generation != self._generation:
             self._give_up(request, ClusterMovedError())
@@ -189,14 +190,17 @@ class CommandLink(RoutedCore):
         ticket, request.ticket, request.progress_at = request.ticket, None, self._now
         assert ticket is not None
         del self._calls[ticket]
-        self._deadlines.discard(ticket)
+        if request.has_deadline:
+            self._deadlines.discard(ticket)
         if result is not None:
             self._outcomes.append(CallOutcome(ticket, result, replies))
 
     def _complete(self, request: LinkRequest) -> None:
         """Ends a write that has all its replies."""
         error = value_of(request.replies[0]) if request.is_put_back else None
-        if is_error(error) and "maxmemory" in str(error):  # redis-py removes the code `OOM`
+        if (
+            error and is_error(error) and "maxmemory" in str(error)
+        ):  # redis-py removes the code `OOM`
             request.replies = []
             self._postponed.append(request)
             self._pause(str(error))
@@ -301,7 +305,7 @@ class CommandLink(RoutedCore):
         elif type(sent) is _Sending:
             self._add_reply(sent, reply)
         elif type(sent) is _MergedBatch and isinstance(value, list):
-            self._batch_answered(sent, elements_of(reply))
+            self._batch_answered(sent, value if value is reply else elements_of(reply))
         elif type(sent) is _Opening and isinstance(value, int):
             self._is_opening = False
             self._idle_sessions().append(BatchSession(value, sent.token, now))

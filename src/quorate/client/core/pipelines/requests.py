@@ -54,6 +54,7 @@ class LinkRequest(msgspec.Struct, eq=False):
     # The link keeps the rest.
     ticket: Ticket | None = None
     """None if no caller waits."""
+    has_deadline: bool = False
     replies: list[Any] = []
     progress_at: int = 0
     """When it began, was last answered or ended."""
