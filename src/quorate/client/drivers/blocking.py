@@ -149,24 +149,22 @@ class BlockingDriver(SocketDriver[CoreT]):
                 now = self._take_turn(ready)
                 if (goal.outcome if is_call else goal()) or now >= deadline:
                     return
-                gate = None if self._reader is None else self._new_gate(me, goal)
                 until = min(deadline, now + MAX_SLEEP_US)
-                if gate is None:
-                    self._reader = me
-                    self._wake_at = self._core.deadline() or NEVER
-                    selector, until = (
-                        self._selector or self._new_selector(),
-                        min(until, self._wake_at),
-                    )
+                if is_reader := self._reader is None:
+                    self._reader, self._wake_at = me, self._core.deadline() or NEVER
+                    until = min(until, self._wake_at)
+                    blocker: Any = self._selector or self._new_selector()
+                else:
+                    blocker = self._new_gate(me, goal)
             if self._cluster.outages.notices:
                 log_outages(self._cluster.outages)
-            if gate is None:
-                ready = self._poll(selector, (until - now) / 1e6)
+            seconds = (until - now) / 1e6
+            if is_reader:
+                ready = self._poll(blocker, seconds)
             else:
-                ready = () if gate.acquire(timeout=(until - now) / 1e6) else list(self._connections)
-            if (
-                self._process != os.getpid() or me not in self._threads
-            ):  # a greenlet outlives a fork
+                ready = () if blocker.acquire(timeout=seconds) else list(self._connections)
+            # A greenlet outlives a fork.
+            if self._process != os.getpid() or me not in self._threads:
                 raise RuntimeError("this call belongs to the parent process")
             if is_call and goal.outcome is not None:
                 return
