@@ -132,7 +132,7 @@ class BlockingDriver(SocketDriver[CoreT]):
                 self._leave(me)
                 raise
 
-    def _take_turns(self, me: int, goal: Any, deadline: int) -> None:
+    def _take_turns(self, me: int, goal: Any, deadline: int) -> None:  # noqa: PLR0912 - each call runs it
         is_unsent = is_call = type(goal) is DriverCall
         ready: Iterable[int] = ()
         while True:
