@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from quorate.classes.replicated import Replicated
     from quorate.client.clerk.asynchronous import AsyncClerk
     from quorate.client.clerk.blocking import Clerk
-    from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
     from quorate.client.clerk.feeds.mirrors import AsyncMirror, Mirror
+    from quorate.client.clerk.feeds.readers import AsyncChanges, Changes
     from quorate.client.clerk.handles.geo import Coordinates, Nearby, PlacesHandle
     from quorate.client.clerk.handles.hashes import HashHandle
     from quorate.client.clerk.handles.hyperloglogs import DistinctHandle
@@ -59,8 +59,9 @@ if TYPE_CHECKING:
         StreamHandle,
         StreamItem,
     )
-    from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncHeldLock, AsyncLock
-    from quorate.client.clerk.locks.blocking import Election, HeldLock, Lock
+    from quorate.client.clerk.locks.acquiring import AsyncLock, Lock
+    from quorate.client.clerk.locks.elections import AsyncElection, Election
+    from quorate.client.clerk.locks.held import AsyncHeldLock, HeldLock
     from quorate.client.clerk.subscriptions import AsyncSubscription, Subscription
     from quorate.client.clerk.transactions import AsyncTransaction, Transaction
     from quorate.client.core.clerk.pending import Pending
@@ -200,11 +201,11 @@ _HOMES = (
     "client.clerk.handles.source",
     "client.clerk.transactions",
     "client.clerk.subscriptions",
-    "client.clerk.locks.blocking",
-    "client.clerk.locks.asynchronous",
+    "client.clerk.locks.acquiring",
+    "client.clerk.locks.elections",
     "client.core.feeds.changes",
     "client.core.feeds.listing",
-    "client.clerk.feeds.iterators",
+    "client.clerk.feeds.readers",
     "client.clerk.feeds.mirrors",
     "client.clerk.blocking",
     "client.clerk.asynchronous",

@@ -101,6 +101,6 @@ def test_no_module_reads_the_wall_clock():
             for name in ("asctime", "ctime", "datetime", "gmtime", "localtime", "strftime")
         },
         # Leases count on CLOCK_BOOTTIME, which is monotonic.
-        ("client/clerk/locks/clock.py", "clock_gettime_ns"),
+        ("client/clerk/locks/keepers.py", "clock_gettime_ns"),
         *{("cli/coordination/guard.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},
     }

@@ -1,6 +1,7 @@
 """Locks of both Clerks on a real node. With leases of an hour, only a message can end a wait."""
 
 import asyncio
+import gc
 import os
 import re
 import signal
@@ -9,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+import redis
 from tests.support.eventually import eventually
 
 from quorate import (
@@ -20,6 +22,7 @@ from quorate import (
     LockTimeoutError,
     NoPermissionError,
     NotExecutedError,
+    Redis,
 )
 
 pytestmark = pytest.mark.processes
@@ -144,6 +147,88 @@ def test_loss_is_raised_at_the_end_of_a_block_but_masks_no_exception(clerk, name
     with pytest.raises(KeyError) as raised, clerk.lock(name, ttl=HOUR):
         fail()
     assert "is not held any more" in raised.value.__notes__[0]
+
+
+def test_methods_of_pythons_locks(clerk, name):
+    lock, other = clerk.lock(name, ttl=HOUR), clerk.lock(name, ttl=HOUR)
+    assert lock.acquire(blocking=False)
+    assert lock.locked()
+    assert lock.acquire(blocking=False) is other.acquire(timeout=0.01) is False
+    with pytest.raises(RuntimeError, match="not acquired"):
+        other.release()
+    for arguments in [(False, 1), (True, -2)]:
+        with pytest.raises(ValueError, match="timeout"):
+            other.acquire(*arguments)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(lock.release).result()
+    assert not lock.locked()
+    with (condition := threading.Condition(lock)):
+        assert not condition.wait(0)
+    assert keys_of(clerk, name) == []
+
+
+def test_cancel_ends_present_and_later_waits_but_no_lease(clerk, name):
+    lock = clerk.lock(name, ttl=HOUR)
+    with ThreadPoolExecutor() as pool, lock:
+        waiting = pool.submit(lock.acquire)
+        await_waiters(clerk, name, 1)
+        lock.cancel()
+        assert isinstance(waiting.exception(), NotExecutedError)
+        await_waiters(clerk, name, 0)
+    with pytest.raises(NotExecutedError, match="cancelled"):
+        lock.acquire()
+
+
+async def test_cancellation_at_the_grant_is_raised_and_frees_the_lock(async_clerk, name):
+    lock = async_clerk.lock(name, ttl=HOUR)
+    task = asyncio.create_task(lock.acquire())
+    while not lock.locked():  # noqa: ASYNC110 - to run between the grant and the task
+        await asyncio.sleep(0)
+    assert task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    await asyncio.wait_for(lock.acquire(), HOUR)
+    await lock.release()
+
+
+async def test_cancelled_close_still_releases_the_locks(async_clerk, name):
+    held = await async_clerk.lock(name, ttl=HOUR).acquire()
+    closing = asyncio.create_task(async_clerk.close())
+    asyncio.get_running_loop().call_soon(closing.cancel)
+    with pytest.raises(asyncio.CancelledError):
+        await closing
+    assert await held.wait_lost()
+
+
+def test_quorate_redis_has_the_same_locks_in_any_database(clerk, one_node, name):
+    with Redis(host=one_node.servers, db=3, protocol=3, decode_responses=True) as store:
+        assert type(store.lock(name)) is redis.lock.Lock
+        held = store.election(name, ttl=HOUR).lead("me").acquire()
+        assert clerk.election(name).leader() == (b"me", held.token)
+        with pytest.raises(ValueError, match="database 0"):
+            store.changes(name)
+    assert not held.is_held
+    with store, store.semaphore(name, 2, ttl=HOUR):  # as in redis-py, it works after `close`
+        pass
+
+
+def test_only_closing_the_pool_ends_its_locks(one_node, name):
+    with Redis(host=one_node.servers) as store:
+        with Redis(connection_pool=store.connection_pool) as other:
+            held = other.fenced_lock(name, ttl=HOUR).acquire()
+        store.connection_pool.disconnect()
+        store.fenced_transaction(lambda t: t.require(held))
+        store.connection_pool.close()
+        assert not held.is_held
+
+
+@pytest.mark.long
+def test_lock_outlives_a_dropped_client_and_then_its_thread_ends(one_node, name):
+    before = set(threading.enumerate())
+    with Redis(host=one_node.servers).fenced_lock(name, ttl=HOUR):
+        gc.collect()
+        (thread,) = set(threading.enumerate()) - before
+    eventually(lambda: not gc.collect() and not thread.is_alive(), "the thread has ended")
 
 
 def test_wrong_use(clerk, name):

@@ -38,7 +38,7 @@ from quorate.cli.coordination.guard import (
 )
 from quorate.cli.environment import TOKEN_VARIABLE
 from quorate.client.clerk.asynchronous import AsyncClerk
-from quorate.client.clerk.locks.asynchronous import AsyncHeldLock
+from quorate.client.clerk.locks.held import AsyncHeldLock
 from quorate.client.connection.access import Access
 from quorate.client.core.coordination.contender import (
     MAX_LIMIT,

@@ -3,16 +3,18 @@
 # Operations have a `timeout`, because only the Clerk can tell whether a write was executed.
 # ruff: noqa: ASYNC109
 
+import contextlib
 import random
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, Self, TypeVar
 
-from quorate.client.clerk.base import BaseClerk, Builder, route_to
+from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.feeds.methods import AsyncFeedMethods
 from quorate.client.clerk.handles.modes import Async
-from quorate.client.clerk.locks.asynchronous import AsyncElection, AsyncLock
-from quorate.client.clerk.locks.driver import KeeperDriver
+from quorate.client.clerk.locks.acquiring import AsyncLock
+from quorate.client.clerk.locks.elections import AsyncElection
+from quorate.client.clerk.locks.keepers import AsyncKeeper
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.transactions import AsyncTransaction, run_async_transaction
 from quorate.client.clerk.waiting import AsyncWaits
@@ -22,8 +24,10 @@ from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.coordination.contender import lock_terms
 from quorate.client.core.engine.deadlines import deadline_after, seconds_until
+from quorate.client.core.engine.route import Route
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
@@ -46,12 +50,14 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
     """
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        route, dialer = route_to(servers, access, settings)
+        super()._start(servers, access, settings)
+        self._arguments = servers, access, settings
+
+    def _make_drivers(self, route: Route, dialer: Dialer) -> None:
         new_core = partial(ClerkCore, route, random.SystemRandom())
         self._driver = AsyncDriver(new_core, dialer, route.cluster)
         self._waiting = AsyncWaits(self._driver, route, dialer)
-        self._keeper = KeeperDriver(route, dialer)
-        self._arguments = servers, access, settings
+        self._keeper = AsyncKeeper(route, dialer)
 
     def __getstate__(self) -> dict[str, Any]:
         """Leaves the drivers out: a copy gets its own connections and sessions."""
@@ -86,7 +92,7 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
         """
         commands = subscribe_commands(channels, patterns)
-        return AsyncSubscription(await self._waiting.subscribe(commands, timeout))
+        return await self._waiting.subscribe(commands, timeout)
 
     async def transaction(
         self,
@@ -140,9 +146,10 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
 
         Calls in progress end as if they had timed out.
         """
-        await self._waiting.close()  # first: a consumer learns from it why its transaction fails
-        await self._driver.close()
-        await self._keeper.close()
+        async with contextlib.AsyncExitStack() as rest:  # also after a cancellation
+            rest.push_async_callback(self._keeper.close)
+            rest.push_async_callback(self._driver.close)
+            await self._waiting.close()  # first: it tells a consumer why its transaction fails
 
     async def __aenter__(self) -> Self:
         return self

@@ -127,7 +127,10 @@ class BaseClerk(HandleSource[Mode_co]):
         self._start(urls.servers, access, settings or ClerkSettings())
 
     def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        """Makes the driver, which does not connect yet."""
+        self._make_drivers(*route_to(servers, access, settings))
+
+    def _make_drivers(self, route: Route, dialer: Dialer) -> None:
+        """They do not connect yet."""
         raise NotImplementedError
 
     @ClerkMethod
@@ -280,3 +283,10 @@ class BaseClerk(HandleSource[Mode_co]):
         or deleted meanwhile is yielded once or not at all.
         """
         return self._mode(timeout).scan(operations.scan(prefix))
+
+
+def clerk_on(kind: type[BaseClerk[Any]], route: Route, dialer: Dialer) -> BaseClerk[Any]:
+    """Returns a Clerk that shares the route of another client."""
+    clerk = object.__new__(kind)
+    clerk._make_drivers(route, dialer)
+    return clerk

@@ -5,22 +5,23 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Self, TypeVar
 
-from quorate.client.clerk.base import BaseClerk, Builder, route_to
+from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.feeds.methods import FeedMethods
 from quorate.client.clerk.handles.modes import Blocking
-from quorate.client.clerk.locks.blocking import Election, Lock
-from quorate.client.clerk.locks.thread import KeeperThread
+from quorate.client.clerk.locks.acquiring import Lock
+from quorate.client.clerk.locks.elections import Election
+from quorate.client.clerk.locks.keepers import KeeperThread
 from quorate.client.clerk.subscriptions import Subscription
 from quorate.client.clerk.transactions import Transaction, run_transaction
 from quorate.client.clerk.waiting import BlockingWaits
-from quorate.client.connection.access import Access
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.coordination.contender import lock_terms
 from quorate.client.core.engine.deadlines import deadline_after, seconds_until
-from quorate.client.core.settings import ClerkSettings
+from quorate.client.core.engine.route import Route
 from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
 
 Result = TypeVar("Result")
@@ -68,8 +69,7 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         ValueError: an address is not of the form `HOST:PORT`, or a file cannot be used.
     """
 
-    def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        route, dialer = route_to(servers, access, settings)
+    def _make_drivers(self, route: Route, dialer: Dialer) -> None:
         new_core = partial(ClerkCore, route, random.SystemRandom())
         self._driver = BlockingDriver(new_core, dialer, route.cluster)
         self._waiting = BlockingWaits(self._driver, route, dialer)
@@ -99,7 +99,7 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         A pattern matches channels as in `"news.*"`. `timeout` limits how long no node may serve it.
         """
         commands = subscribe_commands(channels, patterns)
-        return Subscription(self._waiting.subscribe(commands, timeout))
+        return self._waiting.subscribe(commands, timeout)
 
     def transaction(
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None

@@ -1,6 +1,6 @@
 """What `subscribe` returns."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Self
 
 from quorate.client.core.clerk.waiting import ChannelMessage, received_of
@@ -9,15 +9,21 @@ from quorate.client.core.pipelines.subscriber import MessageGap
 from quorate.client.drivers.subscribers import AsyncSubscriber, SubscriberThread
 from quorate.runtime.clock import monotonic_us
 
+_FORK_GAP = MessageGap("the process was forked")
+
 
 class Subscription:
     """Yields the messages in the order in which they were published, until it is closed.
 
     It moves to another node when its own fails, and then yields a `MessageGap`. Between two gaps no
-    message is missing, and none ever comes twice.
+    message is missing, and none ever comes twice. A forked process subscribes again at its first
+    read, which yields a gap too.
     """
 
-    def __init__(self, subscriber: SubscriberThread) -> None:
+    def __init__(
+        self, subscriber: SubscriberThread, restart: Callable[[], SubscriberThread] | None = None
+    ) -> None:
+        self._restart = restart
         self._subscriber = subscriber
 
     def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
@@ -27,6 +33,9 @@ class Subscription:
             NotExecutedError: no node has served for its `timeout`, or a permission is gone. The
                 subscription keeps trying.
         """
+        if self._subscriber.is_inherited and self._restart is not None:
+            self._subscriber = self._restart()
+            return _FORK_GAP
         left = _countdown(wait)
         while (item := self._subscriber.take(next(left))) is not None:
             if (received := received_of(item)) is not None:
@@ -51,11 +60,19 @@ class Subscription:
 class AsyncSubscription:
     """A `Subscription` for `async for` and `async with`."""
 
-    def __init__(self, subscriber: AsyncSubscriber) -> None:
+    def __init__(
+        self,
+        subscriber: AsyncSubscriber,
+        restart: Callable[[], Awaitable[AsyncSubscriber]] | None = None,
+    ) -> None:
+        self._restart = restart
         self._subscriber = subscriber
 
     async def receive(self, *, wait: float | None = None) -> ChannelMessage | MessageGap | None:
         """Returns the next item; None after `wait` seconds without one, or when it is closed."""
+        if self._subscriber.is_inherited and self._restart is not None:
+            self._subscriber = await self._restart()
+            return _FORK_GAP
         left = _countdown(wait)
         while (item := await self._subscriber.take(next(left))) is not None:
             if (received := received_of(item)) is not None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Generic, TypeVar
 
+from quorate.client.clerk.subscriptions import AsyncSubscription, Subscription
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import FIND_CLUSTER, result_of
@@ -138,7 +139,11 @@ class BlockingWaits(_WaitingCalls[BlockingDriver[CommandLink]]):
             self._give_back(caller)
         return result_of(operation, reply)
 
-    def subscribe(self, commands: list[Words], timeout: float | None) -> SubscriberThread:
+    def subscribe(self, commands: list[Words], timeout: float | None) -> Subscription:
+        start = partial(self._subscribe, commands, timeout)
+        return Subscription(start(), start)
+
+    def _subscribe(self, commands: list[Words], timeout: float | None) -> SubscriberThread:
         self._find_cluster(timeout)
         core = self._new_subscriber(timeout)
         subscriber = SubscriberThread(core, self._dialer, self._route.cluster)
@@ -182,7 +187,11 @@ class AsyncWaits(_WaitingCalls[AsyncDriver[CommandLink]]):
             self._give_back(caller)
         return result_of(operation, reply)
 
-    async def subscribe(self, commands: list[Words], seconds: float | None) -> AsyncSubscriber:
+    async def subscribe(self, commands: list[Words], seconds: float | None) -> AsyncSubscription:
+        start = partial(self._subscribe, commands, seconds)
+        return AsyncSubscription(await start(), start)
+
+    async def _subscribe(self, commands: list[Words], seconds: float | None) -> AsyncSubscriber:
         await self._find_cluster(seconds)
         core = self._new_subscriber(seconds)
         subscriber = AsyncSubscriber(core, self._dialer, self._route.cluster)

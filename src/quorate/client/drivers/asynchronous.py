@@ -247,6 +247,13 @@ class AsyncDriver(SocketDriver[CoreT]):
         connection.abort()
 
 
+def running_loop_or_none() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 def _resolve(future: asyncio.Future[Any], result: object) -> None:
     if not future.done():
         future.set_result(result)

@@ -44,6 +44,10 @@ EXIT_PATIENCE_US = 2_000_000
 _BELL = 0  # in place of a connection's number
 
 
+class ForkedError(RuntimeError):
+    """Ends a wait that a fork has copied: unlike a thread, a greenlet goes on in the child."""
+
+
 class BlockingDriver(SocketDriver[CoreT]):
     """Any thread may use it."""
 
@@ -165,7 +169,7 @@ class BlockingDriver(SocketDriver[CoreT]):
                 ready = () if blocker.acquire(timeout=seconds) else list(self._connections)
             # A greenlet outlives a fork.
             if self._process != os.getpid() or me not in self._threads:
-                raise RuntimeError("this call belongs to the parent process")
+                raise ForkedError("this call belongs to the parent process")
             if is_call and goal.outcome is not None:
                 return
 

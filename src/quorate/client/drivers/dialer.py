@@ -1,8 +1,9 @@
 """Makes the connections that a core asks for."""
 
+import copy
 import ssl
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, Self
 
 from quorate.client.connection.access import tls_problem
 from quorate.client.connection.blocking import BlockingConnection, ParserOfReplies
@@ -30,6 +31,11 @@ class Dialer:
         self._tls = tls
         self._timeout_s = timeout_us / 1e6
         self._new_parser = new_parser
+
+    def with_parser(self, new_parser: Callable[[], ParserOfReplies]) -> Self:
+        other = copy.copy(self)
+        other._new_parser = new_parser  # noqa: SLF001 - of this class
+        return other
 
     def dial_blocking(self, server: str) -> Dialed:
         connected = connect_blocking(parse_address(server), timeout_s=self._timeout_s)

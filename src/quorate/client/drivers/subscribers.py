@@ -13,7 +13,7 @@ from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.blocking import BlockingDriver, ForkedError
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.doorbell import Doorbell
 
@@ -61,6 +61,11 @@ class SubscriberThread:
     def is_closed(self) -> bool:
         return self._is_closed or self._process != os.getpid() or sys.is_finalizing()
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it is closed only because of a fork."""
+        return self._process != os.getpid() and not self._is_closed
+
     def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
         """Sends a command. One that subscribes returns when it is in effect or has failed.
 
@@ -104,19 +109,21 @@ class SubscriberThread:
         return item
 
     def close(self) -> None:
-        if self.is_closed:
+        was_closed, self._is_closed = self.is_closed, True
+        if was_closed:
             return
-        self._is_closed = True
         self._driver.post_to_reader(SubscriberCore.close)
         if threading.current_thread() is not self._thread:  # a finalizer runs in any thread
             self._thread.join(STOP_TIMEOUT_S)
 
     def _run(self) -> None:
         try:
-            self._driver.wait_until(lambda: self._is_closed)
+            with contextlib.suppress(ForkedError):
+                self._driver.wait_until(lambda: self._is_closed)
         finally:
-            self._is_closed = True
-            self._driver.post(SubscriberCore.close)
+            if self._process == os.getpid():
+                self._is_closed = True
+                self._driver.post(SubscriberCore.close)
 
     def _notify(self) -> None:
         if self._core.has_unread or self._is_closed:
@@ -141,6 +148,11 @@ class AsyncSubscriber:
     @property
     def is_closed(self) -> bool:
         return self._is_closed or self._process != os.getpid()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it is closed only because of a fork."""
+        return self._process != os.getpid() and not self._is_closed
 
     @property
     def has_unread(self) -> bool:
@@ -169,7 +181,7 @@ class AsyncSubscriber:
         return self._core.take() if self.has_unread and not self.is_closed else None
 
     async def close(self) -> None:
-        if not self.is_closed:
-            self._is_closed = True
+        was_closed, self._is_closed = self.is_closed, True
+        if not was_closed:
             self.on_close(self)
             await self._driver.close()

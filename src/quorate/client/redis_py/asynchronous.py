@@ -5,6 +5,7 @@ from typing import Any, Self, cast
 import redis.asyncio
 
 from quorate.client.redis_py.async_connection import AsyncOnceConnection
+from quorate.client.redis_py.coordination import AsyncCoordination, take_clerk
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url
 
 
@@ -13,12 +14,17 @@ class ConnectionPool(OncePool, redis.asyncio.ConnectionPool):
 
     _connection_type = AsyncOnceConnection
 
+    async def aclose(self) -> None:
+        """Disconnects, releases the fenced locks of its clients, and closes their feeds."""
+        await _close_clerk(self)
+        await getattr(super(), "aclose", self.disconnect)()  # redis-py 5.0.0 has no `aclose`
+
 
 class BlockingConnectionPool(ConnectionPool, redis.asyncio.BlockingConnectionPool):
     """`redis.asyncio.BlockingConnectionPool` for a Quorate cluster."""
 
 
-class Redis(redis.asyncio.Redis):
+class Redis(redis.asyncio.Redis, AsyncCoordination):
     """`redis.asyncio.Redis` for a Quorate cluster; see `quorate.Redis`."""
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:
@@ -27,8 +33,24 @@ class Redis(redis.asyncio.Redis):
         if type(self.connection_pool) is redis.asyncio.ConnectionPool:
             self.connection_pool.__class__ = ConnectionPool  # for `isinstance`
 
+    async def aclose(self, close_connection_pool: bool | None = None) -> None:
+        """As in redis-py. If that closes the pool, its fenced locks and feeds end too."""
+        if close_connection_pool or (
+            close_connection_pool is None and self.auto_close_connection_pool
+        ):
+            await _close_clerk(self.connection_pool)
+        await getattr(super(), "aclose", super().close)(close_connection_pool)
+
+    if not hasattr(redis.asyncio.Redis, "aclose"):
+        close = aclose
+
     @classmethod
     def from_url(cls, url: str, *arguments: Any, **options: Any) -> Self:
         """As in redis-py; the URL may have several nodes: `redis://db1:7001,db2:7001/0`."""
         url, hosts = split_url(url)
         return cast("Self", super().from_url(url, *arguments, **options | hosts))
+
+
+async def _close_clerk(pool: object) -> None:
+    if (clerk := take_clerk(pool)) is not None:
+        await clerk.close()

@@ -5,6 +5,7 @@ from typing import Any, Self, cast
 import redis
 
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
+from quorate.client.redis_py.coordination import Coordination, take_clerk
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url
 
 
@@ -13,12 +14,17 @@ class ConnectionPool(OncePool, redis.ConnectionPool):
 
     _connection_type = BlockingOnceConnection
 
+    def close(self) -> None:
+        """Disconnects, releases the fenced locks of its clients, and closes their feeds."""
+        _close_clerk(self)
+        getattr(super(), "close", self.disconnect)()  # redis-py 5.0.0 has no `close`
+
 
 class BlockingConnectionPool(ConnectionPool, redis.BlockingConnectionPool):
     """`redis.BlockingConnectionPool` whose clients, also plain ones, work like `quorate.Redis`."""
 
 
-class Redis(redis.Redis):
+class Redis(redis.Redis, Coordination):
     """`redis.Redis` for a Quorate cluster: each call takes effect once, whichever node fails.
 
     Args:
@@ -41,8 +47,29 @@ class Redis(redis.Redis):
                 value.__class__ = ConnectionPool  # for `isinstance` with `quorate.redis`
         super().__setattr__(name, value)
 
+    def close(self) -> None:
+        """As in redis-py. If that closes the pool, its fenced locks and feeds end too."""
+        if self._owns_pool:
+            _close_clerk(self.connection_pool)
+        super().close()
+
+    def __del__(self) -> None:
+        if self._owns_pool:
+            take_clerk(self.connection_pool)  # the program may still use a lock or a mirror
+        super().__del__()
+
+    @property
+    def _owns_pool(self) -> bool:
+        state = vars(self)  # `__init__` may have failed
+        return "connection_pool" in state and bool(state.get("auto_close_connection_pool"))
+
     @classmethod
     def from_url(cls, url: str, *arguments: Any, **options: Any) -> Self:
         """As in redis-py; the URL may have several nodes: `redis://db1:7001,db2:7001/0`."""
         url, hosts = split_url(url)
         return cast("Self", super().from_url(url, *arguments, **options | hosts))
+
+
+def _close_clerk(pool: object) -> None:
+    if (clerk := take_clerk(pool)) is not None:
+        clerk.close()

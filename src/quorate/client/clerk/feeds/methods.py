@@ -1,31 +1,37 @@
-"""The methods by which the Clerks read feeds."""
+"""The methods by which clients read feeds, and the loop of a consumer.
+
+A consumer runs one transaction for each change; `core.feeds.consumer` makes its decisions.
+"""
+
+import inspect
 
 # Operations have a `timeout`, because only the Clerk can tell whether a write was executed.
 # ruff: noqa: ASYNC109
-
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
-from quorate.client.clerk.feeds.consumers import (
-    AsyncHandler,
-    Handler,
-    run_async_consumer,
-    run_consumer,
-)
-from quorate.client.clerk.feeds.iterators import AsyncChanges, Changes
 from quorate.client.clerk.feeds.mirrors import DEFAULT_MAX_AGE_S, AsyncMirror, Mirror, load_mirror
-from quorate.client.clerk.feeds.runners import AsyncRunner, BlockingRunner
+from quorate.client.clerk.feeds.readers import (
+    AsyncChanges,
+    AsyncRunner,
+    BlockingRunner,
+    Changes,
+    countdown,
+)
 from quorate.client.clerk.transactions import AsyncTransaction, Transaction
 from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits
-from quorate.client.core.feeds.changes import Position, as_position
-from quorate.client.core.feeds.commands import encode_prefix
+from quorate.client.core.errors import NotExecutedError
+from quorate.client.core.feeds.changes import Change, Position, as_position
+from quorate.client.core.feeds.commands import Plan, encode_prefix
 from quorate.client.core.feeds.consumer import Consumer
 from quorate.client.core.feeds.listing import Listing, list_values
 from quorate.client.core.feeds.reader import open_reader
 
 Result = TypeVar("Result")
+Handler = Callable[[Transaction, Change], object]
+AsyncHandler = Callable[[AsyncTransaction, Change], Awaitable[object]]
 
 
 class FeedMethods:
@@ -104,7 +110,7 @@ class FeedMethods:
         consumer = Consumer(encode_prefix(prefix), name, as_position("start", start))
         runner = BlockingRunner(self._waiting, timeout)
         transact = partial(self.transaction, timeout=timeout)
-        return run_consumer(consumer, handle, wait, runner, transact)
+        return _run_consumer(consumer, handle, wait, runner, transact)
 
 
 class AsyncFeedMethods:
@@ -165,4 +171,72 @@ class AsyncFeedMethods:
         consumer = Consumer(encode_prefix(prefix), name, as_position("start", start))
         runner = AsyncRunner(self._waiting, timeout)
         transact = partial(self.transaction, timeout=timeout)
-        return await run_async_consumer(consumer, handle, wait, runner, transact)
+        return await _run_async_consumer(consumer, handle, wait, runner, transact)
+
+
+def _run_consumer(
+    consumer: Consumer,
+    handle: Handler,
+    wait: float,
+    runner: BlockingRunner,
+    transact: Callable[[Callable[[Transaction], bytes | None]], bytes | None],
+) -> int:
+    """Returns how many changes this call has committed."""
+
+    def attempt(change: Change, t: Transaction) -> bytes | None:
+        found = t.get_or_none(consumer.key)
+        if found == consumer.stored:
+            # An async handler would do nothing here, and its change would count as handled.
+            if inspect.iscoroutine(result := handle(t, change)):
+                result.close()
+                raise TypeError("handle must be a plain function; `AsyncClerk` takes an async one")
+            t.put(consumer.key, str(change.position))
+        return found
+
+    handled = 0
+    try:
+        while (change := runner.run(_next_change(consumer, wait))) is not None:
+            handled += consumer.note_transaction(transact(partial(attempt, change)))
+    except NotExecutedError:
+        if not runner.is_closed:
+            raise
+    return handled
+
+
+async def _run_async_consumer(
+    consumer: Consumer,
+    handle: AsyncHandler,
+    wait: float,
+    runner: AsyncRunner,
+    transact: Callable[
+        [Callable[[AsyncTransaction], Awaitable[bytes | None]]], Awaitable[bytes | None]
+    ],
+) -> int:
+    """Like `_run_consumer`, for an async handler."""
+
+    async def attempt(change: Change, t: AsyncTransaction) -> bytes | None:
+        found = await t.get_or_none(consumer.key)
+        if found == consumer.stored:
+            if not inspect.isawaitable(handling := handle(t, change)):
+                raise TypeError("handle must be an async function; `Clerk` takes a plain one")
+            await handling
+            t.put(consumer.key, str(change.position))
+        return found
+
+    handled = 0
+    try:
+        while (change := await runner.run(_next_change(consumer, wait))) is not None:
+            handled += consumer.note_transaction(await transact(partial(attempt, change)))
+    except NotExecutedError:
+        if not runner.is_closed:
+            raise
+    return handled
+
+
+def _next_change(consumer: Consumer, wait: float) -> Plan[Change | None]:
+    """Returns None after `wait` seconds without a change."""
+    seconds_left = countdown(wait)
+    while True:
+        change = yield from consumer.next_change(seconds_left())
+        if change is not None or (consumer.is_current and not seconds_left()):
+            return change

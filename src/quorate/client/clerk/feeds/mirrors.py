@@ -1,4 +1,8 @@
-"""What `mirror` returns: a mapping that a thread or a task keeps current."""
+"""What `mirror` returns: a mapping that a thread or a task keeps current.
+
+A fork leaves that thread behind, and a task ends with its event loop. The next use then *resumes*
+the mirror: a new thread or task lists the values again.
+"""
 
 import asyncio
 import contextlib
@@ -8,8 +12,7 @@ import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Generic, Self
 
-from quorate.client.clerk.feeds.iterators import Runner
-from quorate.client.clerk.feeds.runners import AsyncRunner, BlockingRunner, countdown
+from quorate.client.clerk.feeds.readers import AsyncRunner, BlockingRunner, Runner, countdown
 from quorate.client.core.clerk.arguments import encode, encode_float
 from quorate.client.core.errors import (
     AccessError,
@@ -22,8 +25,10 @@ from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Position, as_position
 from quorate.client.core.feeds.commands import FeedRange, Plan
 from quorate.client.core.feeds.listing import Listing
-from quorate.client.core.feeds.mirror import MirrorState
+from quorate.client.core.feeds.mirror import MirrorState, MirrorUpdate
 from quorate.client.core.feeds.reader import MAX_WAIT_S
+from quorate.client.drivers.asynchronous import running_loop_or_none
+from quorate.client.drivers.blocking import ForkedError
 from quorate.client.drivers.notices import log
 from quorate.client.drivers.subscribers import STOP_TIMEOUT_S
 from quorate.runtime.clock import monotonic_us
@@ -32,6 +37,8 @@ DEFAULT_MAX_AGE_S = 30.0
 MIN_MAX_AGE_S = 2 * MAX_WAIT_S + 1
 """An idle mirror is confirmed at the end of each wait, as of the beginning of that wait."""
 RETRY_PAUSE_S = 1.0
+RESUME_PATIENCE_S = 5.0
+"""How long a resumed mirror waits for its listing, before the age of its old values decides."""
 
 
 def load_mirror(prefix: bytes, max_age: float) -> Plan[MirrorState]:
@@ -52,17 +59,21 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
         self._max_age = max_age
         self._updated = threading.Condition()
         self._failure: ClerkError | None = None
+        self._applying: MirrorUpdate | None = None
+        self._is_resuming = False
         self._process = os.getpid()
 
     @property
     def position(self) -> Position:
         """Where the mirror is in its feed."""
+        self._resume()
         with self._updated:
             return self._state.position
 
     @property
     def age(self) -> float:
         """The mirror has every write that was completed more than this many seconds ago."""
+        self._resume()
         return (monotonic_us() - self._state.confirmed_at) / 1e6
 
     def snapshot(self) -> Listing:
@@ -97,9 +108,22 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
             f"<{type(self).__name__} of {len(self._state.values)} keys at {self._state.position}>"
         )
 
+    def _resume(self) -> None:
+        """Starts a new thread or task if the last one is gone."""
+        raise NotImplementedError
+
+    def _drop_follower(self) -> None:
+        """Cleans up after a thread or task that may have stopped anywhere."""
+        self._updated = threading.Condition()
+        if self._applying is not None:
+            self._state.apply(self._applying)
+        self._state.forget_reader()
+        self._is_resuming = not self._runner.is_closed
+        if self._is_resuming:
+            self._runner = self._runner.with_timeout(None)
+
     def _check_current(self) -> None:
-        if self._process != os.getpid():
-            raise RuntimeError("a mirror belongs to the process that made it: make another here")
+        self._resume()
         failure = self._failure
         if self._runner.is_closed:
             raise StaleMirrorError("the mirror or its Clerk is closed")
@@ -116,11 +140,12 @@ class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
         except ClerkError as error:
             if self._failure is None and not self._runner.is_closed:
                 log.warning("a mirror cannot read its feed, and keeps trying: %s", error)
-            self._failure = error
+            self._failure, self._is_resuming = error, False
             return False
         with self._updated:
+            self._applying = update
             self._state.apply(update)
-            self._failure = None
+            self._applying, self._failure, self._is_resuming = None, None, False
         return True
 
     def _reached(self, position: Position | str | None) -> Plan[Callable[[], bool]]:
@@ -164,8 +189,8 @@ class Mirror(_BaseMirror[BlockingRunner]):
 
     def __init__(self, runner: BlockingRunner, state: MirrorState, max_age: float) -> None:
         super().__init__(runner, state, max_age)
-        self._thread = threading.Thread(target=self._follow, name="quorate mirror", daemon=True)
-        self._thread.start()
+        self._resume_locks: dict[int, threading.RLock] = {}  # by process
+        self._start()
 
     def catch_up(self, position: Position | str | None = None, *, wait: float = math.inf) -> bool:
         """Waits until the mirror has reached a position; returns False after `wait` seconds.
@@ -187,8 +212,8 @@ class Mirror(_BaseMirror[BlockingRunner]):
 
     def close(self) -> None:
         """Stops the updates. Closing the Clerk does that too."""
+        self._runner.close()
         if self._process == os.getpid():
-            self._runner.close()
             self._notify()
             self._thread.join(STOP_TIMEOUT_S)
 
@@ -198,7 +223,24 @@ class Mirror(_BaseMirror[BlockingRunner]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def _start(self) -> None:
+        self._thread = threading.Thread(target=self._follow, name="quorate mirror", daemon=True)
+        self._thread.start()
+
+    def _resume(self) -> None:
+        if (process := os.getpid()) != self._process:
+            with self._resume_locks.setdefault(process, threading.RLock()):
+                if process != self._process:
+                    self._drop_follower()
+                    self._process = process
+                    self._start()
+        if self._is_resuming:
+            with self._updated:
+                self._updated.wait_for(lambda: not self._is_resuming, RESUME_PATIENCE_S)
+                self._is_resuming = False
+
     def _wait_until(self, condition: Callable[[], bool], seconds: Callable[[], float]) -> bool:
+        self._resume()
         with self._updated:
             for pause in self._pauses(condition, seconds):
                 self._updated.wait(pause)
@@ -209,8 +251,12 @@ class Mirror(_BaseMirror[BlockingRunner]):
             self._updated.notify_all()
 
     def _follow(self) -> None:
-        while not self._runner.is_closed:
-            is_updated = self._runner.run(self._update())
+        process = self._process
+        while not self._runner.is_closed and process == os.getpid():
+            try:
+                is_updated = self._runner.run(self._update())
+            except ForkedError:
+                return
             self._notify()
             if not is_updated:
                 with self._updated:
@@ -223,9 +269,7 @@ class AsyncMirror(_BaseMirror[AsyncRunner]):
 
     def __init__(self, runner: AsyncRunner, state: MirrorState, max_age: float) -> None:
         super().__init__(runner, state, max_age)
-        self._wake = asyncio.Event()
-        self._task = asyncio.create_task(self._follow(), name="quorate mirror")
-        self._task.add_done_callback(lambda _: self._wake.set())
+        self._start()
 
     async def catch_up(
         self, position: Position | str | None = None, *, wait: float = math.inf
@@ -235,6 +279,7 @@ class AsyncMirror(_BaseMirror[AsyncRunner]):
         Without a position, it waits for all writes that were completed before this call.
         """
         seconds_left = countdown(wait)
+        await self._wait_until_resumed(wait)
         runner = self._runner.with_timeout(min(wait, self._max_age))
         return await self._wait_until(await runner.run(self._reached(position)), seconds_left)
 
@@ -245,19 +290,44 @@ class AsyncMirror(_BaseMirror[AsyncRunner]):
 
         Returns False after `wait` seconds without a change.
         """
-        return await self._wait_until(self._changed(since), countdown(wait))
+        has_changed, seconds_left = self._changed(since), countdown(wait)
+        await self._wait_until_resumed(wait)
+        return await self._wait_until(has_changed, seconds_left)
 
     async def close(self) -> None:
         """Stops the updates. Closing the Clerk does that too."""
         self._runner.close()
-        self._task.cancel()
-        await asyncio.wait([self._task])
+        if not self._has_lost_task:
+            self._task.cancel()
+            await asyncio.wait([self._task])
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+    @property
+    def _has_lost_task(self) -> bool:
+        return self._process != os.getpid() or self._task.get_loop().is_closed()
+
+    def _start(self) -> None:
+        self._wake = asyncio.Event()
+        self._task = asyncio.create_task(self._follow(), name="quorate mirror")
+        self._task.add_done_callback(lambda _: self._wake.set())
+
+    def _resume(self) -> None:
+        if self._has_lost_task and not self._runner.is_closed and running_loop_or_none():
+            self._drop_follower()
+            self._process = os.getpid()
+            self._start()
+
+    async def _wait_until_resumed(self, wait: float) -> None:
+        self._resume()
+        if self._is_resuming:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(wait, RESUME_PATIENCE_S)):
+                    await self._wake.wait()
 
     async def _wait_until(
         self, condition: Callable[[], bool], seconds: Callable[[], float]

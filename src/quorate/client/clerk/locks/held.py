@@ -1,13 +1,18 @@
-"""What the blocking and the asynchronous locks share: everything that does not wait."""
+"""What `acquire` returns: the program's view of one contender.
 
+The keeper reports its events from another thread or from the event loop. Whether the lock is held
+is decided here by the clock, because the keeper may not have run. A forked process holds nothing.
+"""
+
+import asyncio
 import contextlib
 import inspect
+import math
 import os
 import threading
-from collections.abc import Callable, Hashable, Iterator
-from typing import Generic, TypeVar
+from collections.abc import Callable
 
-from quorate.client.clerk.locks.clock import lease_time_us
+from quorate.client.clerk.locks.keepers import AsyncKeeper, KeeperThread, lease_time_us
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.coordination.contender import Contender, LockTerms
 from quorate.client.core.coordination.keeper import (
@@ -20,9 +25,11 @@ from quorate.client.core.coordination.keeper import (
     Released,
 )
 from quorate.client.core.coordination.scripts import requirement
-from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.errors import ClerkError, LockLostError
+from quorate.client.drivers.asynchronous import running_loop_or_none
 from quorate.client.drivers.notices import log
+from quorate.runtime.clock import monotonic_us
 
 
 class BaseHeldLock:
@@ -53,7 +60,7 @@ class BaseHeldLock:
     @property
     def remaining(self) -> float:
         """For how many seconds the lock is surely held without another renewal; else 0.0."""
-        if self._has_stopped_holding or os.getpid() != self._process:
+        if self._has_stopped_holding or self._is_inherited:
             return 0.0
         now = lease_time_us()
         if self._contender.is_held(now):
@@ -92,6 +99,18 @@ class BaseHeldLock:
         return f"<{type(self).__name__}: {self._contender.terms}, token {self.token}, {state}>"
 
     # ------------------------------------------------------------------ for the subclasses
+
+    @property
+    def _is_inherited(self) -> bool:
+        return os.getpid() != self._process
+
+    @property
+    def _is_granted(self) -> bool:
+        return self._is_decided and self._error is None
+
+    @property
+    def _is_lost(self) -> bool:
+        return not self.is_held and (self._loss is not None or not self._is_released)
 
     @property
     def _has_stopped_holding(self) -> bool:
@@ -136,7 +155,7 @@ class BaseHeldLock:
     def _begin_release(self) -> bool:
         """Marks the lock as released; returns whether it was held until now."""
         terms = self._contender.terms
-        if os.getpid() != self._process:
+        if self._is_inherited:
             raise RuntimeError(f"{terms} belongs to the process that acquired it")
         was_held = self.is_held
         with self._mutex:
@@ -157,8 +176,112 @@ class BaseHeldLock:
             log.warning("%s may stay taken until its lease ends: %s", terms, self._error)
 
 
-def _is_plain_function(callback: object) -> bool:
-    return callable(callback) and not inspect.iscoroutinefunction(callback)
+class HeldLock(BaseHeldLock):
+    """A lock that was acquired. Its lease is renewed in the background until the release.
+
+    Any thread may use it.
+    """
+
+    def __init__(self, terms: LockTerms, keeper: KeeperThread, forget: Callable[[], None]) -> None:
+        super().__init__(terms, forget)
+        self._keeper = keeper
+        self._changed = threading.Condition(self._mutex)
+
+    def release(self) -> None:
+        """Gives the lock to the next contender. Waits for the cluster's answer for at most 5 s.
+
+        Raises:
+            LockLostError: the lock was lost before, so the work may have overlapped with another's.
+            RuntimeError: it was released already.
+        """
+        try:
+            was_held = self._begin_release()
+        finally:  # also after Ctrl-C, or the lease would be renewed for ever
+            self._keeper.release(self._contender)
+        if was_held:
+            self._wait_until(lambda: self._is_ended)
+        self._finish_release()
+
+    def wait_lost(self, timeout: float | None = None) -> bool:
+        """Waits for the loss, the release or the timeout; returns whether the lock is lost."""
+        deadline = deadline_after(timeout, monotonic_us())
+        while remaining := self.remaining:
+            left = math.inf if deadline is None else seconds_until(deadline, monotonic_us())
+            if not left:
+                break
+            self._wait_until(lambda: self._has_stopped_holding, min(left, remaining))
+        return self._is_lost
+
+    def _wait_for_grant(self) -> None:
+        self._wait_until(lambda: self._is_decided)
+        if self._error is not None:
+            raise self._error
+
+    def _wait_until(self, condition: Callable[[], bool], timeout: float | None = None) -> None:
+        with self._changed:
+            self._changed.wait_for(condition, timeout)
+
+    def _wake_waiters(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
+
+    def _call_back(self, callback: Callable[[], object]) -> None:
+        try:
+            threading.Thread(target=callback, name="quorate lost lock", daemon=True).start()
+        except RuntimeError as error:  # too many threads, or the interpreter is exiting
+            log.error("the callback for %s was not called: %s", self._contender.terms, error)
+
+
+class AsyncHeldLock(BaseHeldLock):
+    """A `HeldLock` for asyncio. Its lease is renewed only while the event loop runs."""
+
+    def __init__(self, terms: LockTerms, keeper: AsyncKeeper, forget: Callable[[], None]) -> None:
+        super().__init__(terms, forget)
+        self._keeper = keeper
+        self._loop = asyncio.get_running_loop()
+        self._changed = asyncio.Event()
+
+    async def release(self) -> None:
+        """Gives the lock to the next contender; raises like `HeldLock.release`.
+
+        If it is cancelled, the release goes on in the background.
+        """
+        self._keeper.enter_loop()  # first, so that its error changes nothing
+        was_held = self._begin_release()
+        self._keeper.release(self._contender)
+        if was_held:
+            await self._wait_until(lambda: self._is_ended)
+        self._finish_release()
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109 - as in `HeldLock`
+        """Waits for the loss, the release or the timeout; returns whether the lock is lost."""
+        now = monotonic_us()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds_until(deadline_after(timeout, now), now)):
+                await self._wait_until(lambda: not self.is_held)
+        return self._is_lost
+
+    async def _wait_for_grant(self) -> None:
+        await self._wait_until(lambda: self._is_decided)
+        if self._error is not None:
+            raise self._error
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        while not condition():
+            if (loop := self._keeper.enter_loop()) is not self._loop:
+                self._loop, self._changed = loop, asyncio.Event()
+            self._changed.clear()
+            await self._changed.wait()
+
+    def _wake_waiters(self) -> None:
+        if running_loop_or_none() is self._loop:
+            self._changed.set()
+        else:  # another thread has asked `is_held`
+            self._call_back(self._changed.set)
+
+    def _call_back(self, callback: Callable[[], object]) -> None:
+        if (loop := self._keeper.loop) is not None and not loop.is_closed():
+            loop.call_soon_threadsafe(callback)
 
 
 def requirement_of(held: BaseHeldLock) -> Operation[ClerkError | None]:
@@ -170,44 +293,5 @@ def requirement_of(held: BaseHeldLock) -> Operation[ClerkError | None]:
     return requirement(held._contender)  # noqa: SLF001 - not a part of the class's public methods
 
 
-Held = TypeVar("Held", bound=BaseHeldLock)
-
-
-class BaseLock(Generic[Held]):
-    """The base of `Lock` and `AsyncLock`. An owner is a thread or a task."""
-
-    def __init__(self, terms: LockTerms, timeout: float | None) -> None:
-        self._terms = terms
-        self._timeout_us = deadline_after(timeout, 0)
-        self._owners: set[Hashable] = set()  # those that hold it through this object
-        self._entered: dict[Hashable, Held] = {}  # the `with` blocks in progress
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__}: {self._terms}>"
-
-    def _check_not_held(self, owner: Hashable) -> None:
-        if owner in self._owners:
-            raise RuntimeError(
-                f"{self._terms} was acquired through this object and is not released yet; it is "
-                "not reentrant"
-            )
-
-    def _take_entered(self, owner: Hashable) -> Held:
-        """A block may end in another thread or task than it began in, as a fixture's does."""
-        if owner not in self._entered and len(self._entered) == 1:
-            return self._entered.popitem()[1]
-        if owner not in self._entered:
-            raise RuntimeError(f"this thread or task has not entered {self._terms}")
-        return self._entered.pop(owner)
-
-
-@contextlib.contextmanager
-def noting_failed_release(body_error: BaseException | None) -> Iterator[None]:
-    """Raises a failure of leaving a block, unless its body has raised: that error gets a note."""
-    try:
-        yield
-    except (LockLostError, RuntimeError) as error:
-        if body_error is None:
-            raise
-        if not isinstance(body_error, LockLostError):
-            body_error.add_note(f"and at the end of the block: {error}")
+def _is_plain_function(callback: object) -> bool:
+    return callable(callback) and not inspect.iscoroutinefunction(callback)

@@ -19,19 +19,15 @@ MARGIN_PERCENT = 10
 
 
 class LockTerms(msgspec.Struct, frozen=True):
-    """What a contender asks for.
-
-    Attributes:
-        name: the name of the lock.
-        limit: how many contenders may hold it at a time.
-        ttl_us: the length of the lease; a whole number of milliseconds.
-        value: what a candidate of an election announces; else None.
-    """
+    """What a contender asks for."""
 
     name: bytes
     limit: int
+    """How many contenders may hold it at a time."""
     ttl_us: int
+    """The length of the lease; a whole number of milliseconds."""
     value: bytes | None = None
+    """What a candidate of an election announces; else None."""
 
     def __str__(self) -> str:
         kind = "election" if self.value is not None else "lock" if self.limit == 1 else "semaphore"
@@ -82,41 +78,35 @@ class ContenderState(enum.Enum):
 
 
 class Contender(msgspec.Struct, eq=False):
-    """Only `LeaseKeeper` changes it. Any thread may ask `is_held`. Times are in microseconds.
-
-    Attributes:
-        terms: what it asks for.
-        state: how far it has come.
-        id: its name in the lock's keys, with its value if it has one.
-        token: the greatest token that it is known to have been granted; 0 for none.
-        stale_token: grants up to this token were made before its present place in the queue.
-        confirmed_at: when the last call that has renewed its lease was first sent.
-        loss: why it has lost the lock; None if it has not.
-        last_failure: why its last call has failed; empty if it has not.
-        tries_once: whether it does not queue.
-        may_have_joined: whether one of its calls may have been executed.
-        may_have_left: whether a release may have been executed.
-        is_calling: whether a call is in progress. It has one at a time, so they keep their order.
-        next_call_at: when its next call is due.
-        give_up_at: when it stops waiting, or stops trying to leave; None for never.
-        report_at: until when the program waits for its release; None if the program does not.
-    """
+    """Only `LeaseKeeper` changes it. Any thread may ask `is_held`. Times are in microseconds."""
 
     terms: LockTerms
     state: ContenderState = ContenderState.NEW
     id: bytes = b""
+    """Its name in the lock's keys, with its value if it has one."""
     token: int = 0
+    """The greatest token that it is known to have been granted; 0 for none."""
     stale_token: int = 0
+    """Grants up to this token were made before its present place in the queue."""
     confirmed_at: int = 0
+    """When the last call that has renewed its lease was first sent."""
     loss: str | None = None
+    """Why it has lost the lock; None if it has not."""
     last_failure: str = ""
+    """Why its last call has failed; empty if it has not."""
     tries_once: bool = False
+    """Whether it does not queue."""
     may_have_joined: bool = False
+    """Whether one of its calls may have been executed."""
     may_have_left: bool = False
+    """Whether a release may have been executed."""
     is_calling: bool = False
+    """Whether a call is in progress. It has one at a time, so they keep their order."""
     next_call_at: int = 0
     give_up_at: int | None = None
+    """When it stops waiting, or stops trying to leave; None for never."""
     report_at: int | None = None
+    """Until when the program waits for its release; None if the program does not."""
 
     @property
     def expires_at(self) -> int:

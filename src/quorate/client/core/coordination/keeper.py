@@ -3,7 +3,8 @@
 A driver reports events, each with `now` (microseconds of a monotonic clock), then calls
 `take_ready()` and does what the result says. It calls `wake` when `deadline()` has come.
 
-    acquire, release, close    what the program asks for
+    acquire, cancel,
+    release, close             what the program asks for
     answered                   a call of `KeeperReady.calls` has ended
     subscribed, notified,
     subscription_failed        events of the subscription to `channel`
@@ -24,7 +25,7 @@ from typing import Any
 import msgspec
 
 from quorate.client.core.clerk.operations import Operation
-from quorate.client.core.coordination.contender import Contender, ContenderState
+from quorate.client.core.coordination.contender import Contender, ContenderState, LockTerms
 from quorate.client.core.coordination.scripts import (
     GONE,
     LockAction,
@@ -91,33 +92,24 @@ class LeaseLost(msgspec.Struct, frozen=True):
 
 
 class Released(msgspec.Struct, frozen=True):
-    """Ends the release of a contender that was holding the lock.
-
-    Attributes:
-        contender: the former holder.
-        error: `LockLostError` if the lock turns out to have been lost before; another error if the
-            cluster has not confirmed the release.
-    """
+    """Ends the release of a contender that was holding the lock."""
 
     contender: Contender
     error: ClerkError | None = None
+    """`LockLostError` if it had been lost before; another if the release is not confirmed."""
 
 
 LockEvent = Acquired | NotAcquired | LeaseLost | Released
 
 
 class KeeperReady(msgspec.Struct):
-    """What the driver has to do.
-
-    Attributes:
-        events: tell the program, before the calls are sent.
-        calls: begin these.
-        subscribe: subscribe to `LeaseKeeper.channel`, and stay subscribed.
-    """
+    """What the driver has to do."""
 
     events: list[LockEvent] = []
+    """Tell the program, before the calls are sent."""
     calls: list[LockCall] = []
     subscribe: bool = False
+    """Subscribe to `LeaseKeeper.channel`, and stay subscribed."""
 
 
 class LeaseKeeper:
@@ -177,6 +169,12 @@ class LeaseKeeper:
     def _refuse(self, contender: Contender, error: ClerkError) -> None:
         contender.state = ContenderState.ENDED
         self._ready.events.append(NotAcquired(contender, error))
+
+    def cancel(self, contender: Contender, now: int) -> None:
+        """Ends a wait with `NotAcquired`. A holder keeps the lock."""
+        if contender.state in {ContenderState.JOINING, ContenderState.WAITING}:
+            self._give_up(contender, cancelled_error(contender.terms), now)
+            self._advance(contender, now)
 
     def release(self, contender: Contender, now: int) -> None:
         """Leaves the lock or its queue, in any state. For a holder, `Released` follows."""
@@ -399,6 +397,10 @@ class LeaseKeeper:
         contender.is_calling = True
         if action is not LockAction.RELEASE:
             contender.next_call_at = now + ttl_us // RENEWALS_PER_LEASE
+
+
+def cancelled_error(terms: LockTerms) -> NotExecutedError:
+    return NotExecutedError(f"the wait for {terms} was cancelled")
 
 
 def _serial_in(contender_id: bytes) -> int:

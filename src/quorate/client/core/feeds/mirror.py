@@ -76,6 +76,10 @@ class MirrorState:
         if self._feed_end is not None and self.position >= self._feed_end[1]:
             self.confirmed_at, self._feed_end = self._feed_end[0], None
 
+    def forget_reader(self) -> None:
+        """Makes the next fetch list all values, after one that may not have been applied."""
+        self._reader = None
+
     def has_reached(self, position: Position) -> bool:
         return position.epoch == self.position.epoch and position <= self.position
 

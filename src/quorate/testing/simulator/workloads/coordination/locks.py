@@ -146,7 +146,7 @@ _LockResult = Standing | int | ClerkError
 
 
 class _SimulatedKeeper:
-    """Drives a `LeaseKeeper` as `client.clerk.locks.driver` does: calls, subscription and timer.
+    """Drives a `LeaseKeeper` as `client.clerk.locks.keepers` does: calls, subscription and timer.
 
     `on_result` sees each result before the keeper does.
     """

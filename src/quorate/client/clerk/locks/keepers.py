@@ -1,0 +1,326 @@
+"""Keeps all locks of one client: in a thread for a `Clerk`, in the event loop for an `AsyncClerk`.
+
+Both run one `_KeeperCore`. Its connections are its own, so that a renewal never waits behind
+another call of the program. A forked process gets a new core, which ignores the parent's
+contenders.
+"""
+
+import asyncio
+import contextlib
+import os
+import random
+import re
+import socket
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.waiting import ChannelMessage, received_of
+from quorate.client.core.coordination.contender import Contender
+from quorate.client.core.coordination.keeper import (
+    CLOSED,
+    MAX_CONTENDERS,
+    Acquired,
+    LeaseKeeper,
+    LockCall,
+    LockEvent,
+)
+from quorate.client.core.engine.group import CoreGroup
+from quorate.client.core.engine.interface import ClerkReady, Ticket
+from quorate.client.core.engine.route import Route
+from quorate.client.core.errors import ClerkError, NotExecutedError
+from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
+from quorate.client.drivers.asynchronous import AsyncDriver
+from quorate.client.drivers.blocking import BlockingDriver, ForkedError
+from quorate.client.drivers.dialer import Dialer
+from quorate.runtime.clock import monotonic_us
+
+MAX_REPLY_TIMEOUT_US = 2_000_000
+"""A silent node is left sooner than by other calls, while there is time to renew at another."""
+CLOSE_PATIENCE_US = 2_000_000
+"""Closing waits for the releases until no call has ended for this long."""
+
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
+
+_Listener = Callable[[LockEvent], None]
+"""Gets the events of one contender, inside the driver's turn."""
+
+
+def lease_time_us() -> int:
+    """Returns a monotonic time. On Linux it also counts while the machine is suspended."""
+    return (time.monotonic_ns() if _CLOCK is None else time.clock_gettime_ns(_CLOCK)) // 1000
+
+
+class KeeperThread:
+    """Any thread may use it. Its own thread starts at the first `acquire` of each process.
+
+    It is closed when the program exits, or when neither the Clerk nor a lock refers to it.
+    """
+
+    def __init__(self, route: Route, dialer: Dialer) -> None:
+        self._arguments = route, dialer
+        self._running: dict[int, _RunningKeeper] = {}  # by process
+        self._start_locks: dict[int, threading.RLock] = {}
+        self._is_closed = False
+
+    def acquire(self, contender: Contender, timeout_us: int | None, listener: _Listener) -> None:
+        process = os.getpid()
+        with self._start_locks.setdefault(process, threading.RLock()):
+            if process not in self._running and not self._is_closed:
+                self._running[process] = running = _RunningKeeper(*self._arguments)
+                weakref.finalize(self, running.post, _KeeperCore.leave_all)
+        self._post(lambda core, now: core.acquire(contender, timeout_us, listener, now))
+        if self._is_closed or self._running[process].is_closing:  # the post may have come too late
+            self._post(_KeeperCore.leave_all)
+            raise NotExecutedError(CLOSED)
+
+    def cancel(self, contender: Contender) -> None:
+        self._post(lambda core, now: core.cancel(contender, now))
+
+    def release(self, contender: Contender) -> None:
+        self._post(lambda core, now: core.release(contender, now))
+
+    def close(self) -> None:
+        """Leaves all locks and queues, as far as the cluster answers, and disconnects."""
+        self._is_closed = True
+        if (running := self._running.get(os.getpid())) is not None:
+            running.close()
+
+    def _post(self, action: Callable[["_KeeperCore", int], object]) -> None:
+        if (running := self._running.get(os.getpid())) is not None:
+            running.post(action)
+
+
+class _RunningKeeper:
+    """The thread of one process. It must not refer to the `KeeperThread`.
+
+    The program's threads take no turns, so Ctrl-C never interrupts the core.
+    """
+
+    def __init__(self, route: Route, dialer: Dialer) -> None:
+        self.is_closing = False
+        self._driver = BlockingDriver(partial(_KeeperCore, route), dialer, route.cluster)
+        self._core = self._driver.core
+        self._process = os.getpid()
+        self._thread = threading.Thread(target=self._run, name="quorate locks", daemon=True)
+        self._thread.start()
+        # Not `atexit`, which would call it before the handlers that the program already has.
+        self._at_exit = weakref.finalize(self, self.close)
+
+    def post(self, action: Callable[["_KeeperCore", int], object]) -> None:
+        if os.getpid() == self._process and not self._core.is_closed and not sys.is_finalizing():
+            self._driver.post_to_reader(action)
+
+    def close(self) -> None:
+        self.is_closing = True
+        self.post(_KeeperCore.leave_all)
+        if os.getpid() != self._process or threading.current_thread() is self._thread:
+            return
+        # With a limit: a signal handler or a finalizer may hold a mutex that the thread needs.
+        closes_at: int | None = 0
+        while closes_at != self._core.closes_at and not sys.is_finalizing():
+            closes_at = self._core.closes_at
+            self._thread.join(2 * CLOSE_PATIENCE_US / 1e6)
+
+    def _run(self) -> None:
+        with contextlib.suppress(ForkedError):
+            self._driver.wait_until(lambda: self._core.is_closed)
+            self._at_exit.detach()
+
+
+class AsyncKeeper:
+    """Has the methods of `KeeperThread`. It runs in the event loop that has used it last."""
+
+    def __init__(self, route: Route, dialer: Dialer) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self._driver = AsyncDriver(partial(_next_core, route, {}), dialer, route.cluster)
+
+    def enter_loop(self) -> asyncio.AbstractEventLoop:
+        """Moves to the running loop; raises `RuntimeError` while another one uses the keeper."""
+        self.loop = self._driver.running_loop()
+        return self.loop
+
+    def acquire(self, contender: Contender, timeout_us: int | None, listener: _Listener) -> None:
+        self.enter_loop()
+        self._driver.post(lambda core, now: core.acquire(contender, timeout_us, listener, now))
+
+    def cancel(self, contender: Contender) -> None:
+        self._driver.post(lambda core, now: core.cancel(contender, now))
+
+    def release(self, contender: Contender) -> None:
+        self._driver.post(lambda core, now: core.release(contender, now))
+
+    async def close(self) -> None:
+        """If it is cancelled, the releases go on in the background."""
+        self.enter_loop()
+        self._driver.post(_KeeperCore.leave_all)
+        await self._driver.flush()
+        await self._driver.wait_until(lambda: self._driver.core.is_closed)
+        await self._driver.close()
+
+
+def _next_core(route: Route, by_process: dict[int, "_KeeperCore"]) -> "_KeeperCore":
+    """Returns a new core. If Ctrl-C has interrupted the last one, its waits and leases end."""
+    if (interrupted := by_process.pop(os.getpid(), None)) is not None:
+        interrupted.close(monotonic_us())
+        interrupted.take_ready()
+    return by_process.setdefault(os.getpid(), _KeeperCore(route))
+
+
+class _KeeperCore(CoreGroup):
+    """Connects a `LeaseKeeper` with a core for its calls and a core for its subscription.
+
+    `now` is the driver's time. The `LeaseKeeper` gets `lease_time_us` instead.
+    """
+
+    def __init__(self, route: Route) -> None:
+        settings = msgspec.structs.replace(
+            route.settings,
+            max_calls=2 * MAX_CONTENDERS,  # lost locks count no more, but may still have a call
+            reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
+        )
+        self._route = route._replace(settings=settings)
+        self._clerk = ClerkCore(self._route, random.SystemRandom())
+        super().__init__(self._clerk)
+        self.is_closed = False
+        self.closes_at: int | None = None
+        """After `leave_all`: when it stops waiting for the releases."""
+        self._client_id = _new_client_id()
+        self._keeper = LeaseKeeper(self._client_id)
+        self._listeners: dict[Contender, _Listener] = {}
+        self._calls: dict[Ticket, LockCall] = {}
+        self._subscription: tuple[SubscriberCore, SubscriberRequest] | None = None
+        self._subscribed_at: str | None = None  # the node that it has tried first
+
+    # ------------------------------------------------------------------ the program
+
+    def acquire(
+        self, contender: Contender, timeout_us: int | None, listener: _Listener, now: int
+    ) -> None:
+        self._listeners[contender] = listener
+        self._keeper.acquire(contender, lease_time_us(), timeout_us)
+        self._carry_out(now)
+
+    def cancel(self, contender: Contender, now: int) -> None:
+        if contender in self._listeners:
+            self._keeper.cancel(contender, lease_time_us())
+            self._carry_out(now)
+
+    def release(self, contender: Contender, now: int) -> None:
+        if contender.id.startswith(self._client_id):
+            self._keeper.release(contender, lease_time_us())
+            self._carry_out(now)
+            if contender.report_at is None:
+                self._listeners.pop(contender, None)
+
+    def leave_all(self, now: int) -> None:
+        """Ends all waits and leases, and closes the core when the cluster has confirmed that."""
+        self.closes_at = self.closes_at or now + CLOSE_PATIENCE_US
+        self._keeper.close(lease_time_us())
+        self._carry_out(now)
+
+    # ------------------------------------------------------------------ the driver
+
+    def close(self, now: int) -> None:
+        self.leave_all(now)
+        self.is_closed = True
+        self._unsubscribe(now)
+        self._clerk.close(now)
+
+    def deadline(self) -> int | None:
+        if self.is_closed:
+            return None
+        times = [super().deadline(), self.closes_at]
+        if (due := self._keeper.deadline()) is not None:
+            times.append(due - lease_time_us() + monotonic_us())
+        return min([each for each in times if each is not None], default=None)
+
+    def wake(self, now: int) -> None:
+        super().wake(now)
+        self._keeper.wake(lease_time_us())
+        self._carry_out(now)
+
+    def take_ready(self) -> ClerkReady:
+        now = monotonic_us()
+        self._read_grants(now)
+        self._read_outcomes(now)
+        if self.closes_at is not None and (self._keeper.is_idle or now >= self.closes_at):
+            self.close(now)
+            self._read_outcomes(now)
+        if self._subscription and self._clerk.current_server not in {None, self._subscribed_at}:
+            self._subscribe(now)
+        return super().take_ready()
+
+    def _carry_out(self, now: int) -> None:
+        while (ready := self._keeper.take_ready()).events or ready.calls or ready.subscribe:
+            for event in ready.events:
+                listener = self._listeners[event.contender]
+                if not isinstance(event, Acquired):  # any other event is a contender's last
+                    del self._listeners[event.contender]
+                listener(event)
+            for call in ready.calls:
+                deadline = now + call.deadline - call.sent_at
+                try:
+                    self._calls[self._clerk.call(call.operation, now, deadline)] = call
+                except ClerkError as error:
+                    self._keeper.answered(call, error, lease_time_us())
+            if ready.subscribe:
+                self._subscribe(now)
+
+    def _read_outcomes(self, now: int) -> None:
+        while outcomes := self.collect(self._clerk):
+            for outcome in outcomes:
+                call = self._calls.pop(outcome.ticket)
+                self._keeper.answered(call, outcome.result, lease_time_us())
+            if self.closes_at is not None:
+                self.closes_at = now + CLOSE_PATIENCE_US
+            self._carry_out(now)
+
+    # ------------------------------------------------------------------ the subscription
+
+    def _subscribe(self, now: int) -> None:
+        """The leader applies a grant first, so the subscription follows the calls to it."""
+        self._unsubscribe(now)
+        self._subscribed_at = self._clerk.current_server
+        route = self._route._replace(first=self._subscribed_at)
+        subscriber = SubscriberCore(route, random.SystemRandom(), None)
+        request = SubscriberRequest.of([b"SUBSCRIBE", self._keeper.channel])
+        subscriber.submit(request, now)
+        self._subscription = subscriber, request
+        self.add(subscriber)
+
+    def _unsubscribe(self, now: int) -> None:
+        if self._subscription is not None:
+            self.remove(self._subscription[0], now)
+            self._subscription = None
+
+    def _read_grants(self, now: int) -> None:
+        if self._subscription is None:
+            return
+        subscriber, request = self._subscription
+        self.collect(subscriber)
+        failure = request.failure
+        try:
+            while subscriber.has_unread:
+                if isinstance(item := received_of(subscriber.take()), ChannelMessage):
+                    self._keeper.notified(item.data, lease_time_us())
+                else:
+                    self._keeper.subscribed(lease_time_us())
+        except ClerkError as error:
+            failure = error
+        if isinstance(failure, ClerkError):
+            self._unsubscribe(now)
+            self._keeper.subscription_failed(failure, lease_time_us())
+        self._carry_out(now)
+
+
+def _new_client_id() -> bytes:
+    """Returns a unique name that also tells an operator which process holds a lock."""
+    host = re.sub(r"[^A-Za-z0-9.-]", "_", socket.gethostname())
+    return f"{host}-{os.getpid()}-{os.urandom(8).hex()}".encode()

@@ -1,0 +1,86 @@
+"""The locks, elections and feeds of `quorate.Redis`: the methods of a Clerk that its pool owns.
+
+That Clerk is made at the first use. It has the pool's login, TLS and knowledge of the cluster. It
+works in database 0, so a lock excludes the clients of all databases.
+"""
+
+import functools
+import inspect
+from collections.abc import Callable
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from quorate.client.clerk.asynchronous import AsyncClerk
+from quorate.client.clerk.base import clerk_on
+from quorate.client.clerk.blocking import Clerk
+from quorate.wire.resp_client import ReplyParser
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
+
+_ATTRIBUTE = "_quorate_clerk"  # of a pool, which may be of any class
+
+
+def take_clerk(pool: Any) -> Any:
+    """Removes a pool's Clerk and returns it, or None. The next use makes a new one."""
+    return vars(pool).pop(_ATTRIBUTE, None)
+
+
+def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
+    pool = client.connection_pool
+    if uses_keys and (database := int(pool.connection_kwargs.get("db") or 0)):
+        raise ValueError(f"feeds and fenced transactions need database 0, not {database}")
+    if (clerk := vars(pool).get(_ATTRIBUTE)) is not None:
+        return clerk
+    connection = pool.connection_class(**pool.connection_kwargs)
+    profile = connection.route.profile._replace(database=0, protocol=2)
+    route = connection.route._replace(profile=profile, follows_leader=True)
+    kind = AsyncClerk if isinstance(client, AsyncCoordination) else Clerk
+    clerk = clerk_on(kind, route, connection.dialer.with_parser(ReplyParser))
+    return vars(pool).setdefault(_ATTRIBUTE, clerk)
+
+
+def _offer(
+    method: Callable[Concatenate[Any, Arguments], Result], *, uses_keys: bool = True
+) -> Callable[Concatenate[Any, Arguments], Result]:
+    """Returns a Clerk's method as one of a client, with its signature and docstring."""
+
+    def call(client: Any, /, *arguments: Any, **options: Any) -> Any:
+        return method(_clerk_of(client, uses_keys=uses_keys), *arguments, **options)
+
+    async def await_call(client: Any, /, *arguments: Any, **options: Any) -> Any:
+        return await call(client, *arguments, **options)
+
+    offered: Callable[..., Any] = await_call if inspect.iscoroutinefunction(method) else call
+    return functools.update_wrapper(offered, method)
+
+
+class Coordination:
+    """A base of `quorate.Redis`. The names `lock` and `transaction` are redis-py's."""
+
+    fenced_lock = _offer(Clerk.lock, uses_keys=False)
+    semaphore = _offer(Clerk.semaphore, uses_keys=False)
+    election = _offer(Clerk.election, uses_keys=False)
+    fenced_transaction = _offer(Clerk.transaction)
+    create_feed = _offer(Clerk.create_feed)
+    delete_feed = _offer(Clerk.delete_feed)
+    feeds = _offer(Clerk.feeds)
+    changes = _offer(Clerk.changes)
+    listing = _offer(Clerk.listing)
+    mirror = _offer(Clerk.mirror)
+    consume = _offer(Clerk.consume)
+
+
+class AsyncCoordination:
+    """A base of `quorate.asyncio.Redis`."""
+
+    fenced_lock = _offer(AsyncClerk.lock, uses_keys=False)
+    semaphore = _offer(AsyncClerk.semaphore, uses_keys=False)
+    election = _offer(AsyncClerk.election, uses_keys=False)
+    fenced_transaction = _offer(AsyncClerk.transaction)
+    create_feed = _offer(AsyncClerk.create_feed)
+    delete_feed = _offer(AsyncClerk.delete_feed)
+    feeds = _offer(AsyncClerk.feeds)
+    changes = _offer(AsyncClerk.changes)
+    listing = _offer(AsyncClerk.listing)
+    mirror = _offer(AsyncClerk.mirror)
+    consume = _offer(AsyncClerk.consume)
