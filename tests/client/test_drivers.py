@@ -2,7 +2,10 @@
 
 import asyncio
 import contextlib
+import itertools
+import random
 import signal
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,6 +18,12 @@ from tests.support.eventually import HANG_S, eventually
 
 import quorate
 import quorate.asyncio
+from quorate.client.clerk.base import route_to
+from quorate.client.connection.access import Access
+from quorate.client.core.clerk.core import ClerkCore
+from quorate.client.core.clerk.operations import get
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.drivers.blocking import BlockingDriver
 
 pytestmark = pytest.mark.processes
 
@@ -68,6 +77,34 @@ def test_signal_handler_may_call_inside_a_call(one_node, key):
         before = signal.signal(signal.SIGUSR1, lambda *_: (store.incr(key), handled.set()))
         stack.callback(signal.signal, signal.SIGUSR1, before)
         assert [store.incr(key), store.incr(key)] == [1, 3]
+
+
+@pytest.mark.long
+def test_interrupt_at_any_point_of_a_turn_ends_the_calls_of_others(one_node, key):
+    """Ctrl-C in the thread that read for all could drop another thread's call, which then hung."""
+    route, dialer = route_to(tuple(one_node.servers), Access(), quorate.ClerkSettings())
+    driver = BlockingDriver(lambda: ClerkCore(route, random.Random(0)), dialer, route.cluster)
+
+    def is_interrupted_after(returns):
+        call, count = DriverCall(get(key)), itertools.count()
+
+        def interrupt(_frame, event, _argument):
+            if event == "c_return" and next(count) == returns:
+                raise KeyboardInterrupt
+
+        driver.execute(get(key), None)
+        driver.submit(call)
+        try:
+            sys.setprofile(interrupt)
+            driver.wait_until(lambda: call.outcome)
+            sys.setprofile(None)
+        except KeyboardInterrupt:
+            driver.wait_until(lambda: call.outcome)
+            return True
+        return False
+
+    with contextlib.closing(driver):
+        assert list(itertools.takewhile(is_interrupted_after, itertools.count()))
 
 
 def test_asyncio_clients_work_in_a_second_run(one_node, key):

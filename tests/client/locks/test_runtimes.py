@@ -68,6 +68,19 @@ if not os.fork():
     os._exit(calling.get() != "this call belongs to the parent process")
 assert (calling.get(), os.wait()[1]) == (1, 0)
 """
+RINGING = """
+import gevent, os, sys, quorate
+clerk, key = quorate.Clerk(sys.argv[1]), sys.argv[2]
+lock, (reading, writing) = clerk.lock(key, ttl=3600), os.pipe()
+with lock:
+    lock.cancel()  # wakes the keeper, which has not run before the fork
+    if not os.fork():
+        gevent.idle()
+        os._exit(os.write(writing, b"!"))
+    os.read(reading, 1)
+for _ in range(100):
+    clerk.lock(key, ttl=3600).acquire().release()
+"""
 ASYNC_FORKING = """
 import asyncio, os, sys, quorate
 clerk, key = quorate.AsyncClerk(sys.argv[1]), sys.argv[2]
@@ -97,8 +110,12 @@ def test_parent_and_child_use_the_same_objects(one_node, key, program):
 
 
 def test_call_of_a_greenlet_ends_in_a_forked_child(one_node, key):
-    """Once the child had used the Clerk, the copy of the call waited for ever."""
     run(GEVENT + COPIED_CALL, one_node, key)
+
+
+def test_greenlet_in_a_child_leaves_the_parents_doorbell_alone(one_node, key):
+    """The bell never rang again, so each later step of the parent's keeper took a second."""
+    run(GEVENT + RINGING, one_node, key)
 
 
 def test_objects_move_to_a_second_event_loop(one_node, key):

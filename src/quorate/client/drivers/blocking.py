@@ -44,7 +44,7 @@ EXIT_PATIENCE_US = 2_000_000
 _BELL = 0  # in place of a connection's number
 
 
-class ForkedError(RuntimeError):
+class _ForkedError(RuntimeError):
     """Ends a wait that a fork has copied: unlike a thread, a greenlet goes on in the child."""
 
 
@@ -169,7 +169,7 @@ class BlockingDriver(SocketDriver[CoreT]):
                 ready = () if blocker.acquire(timeout=seconds) else list(self._connections)
             # A greenlet outlives a fork.
             if self._process != os.getpid() or me not in self._threads:
-                raise ForkedError("this call belongs to the parent process")
+                raise _ForkedError("this call belongs to the parent process")
             if is_call and goal.outcome is not None:
                 return
 
@@ -189,7 +189,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         for key, _ in selector.select(0 if self._posted else seconds):
             if key.data != _BELL:
                 ready.append(key.data)
-            elif self._bell is not None:
+            elif self._bell is not None and self._process == os.getpid():  # else it is the parent's
                 self._bell.clear()
         return ready
 
@@ -239,7 +239,10 @@ class BlockingDriver(SocketDriver[CoreT]):
             atexit.register(self._put_back_at_exit)
 
     def _put_back(self) -> None:
-        self.wait_until_put_back(None)
+        try:
+            self.wait_until_put_back(None)
+        except _ForkedError:
+            return
         with self.lock:
             atexit.unregister(self._put_back_at_exit)
             self._has_background_thread = False
@@ -308,6 +311,21 @@ class BlockingDriver(SocketDriver[CoreT]):
     def _discard(self, connection: BlockingConnection) -> None:
         self._selector = None
         self._discarded.append(connection)
+
+
+def start_daemon(name: str, function: Callable[[], None]) -> threading.Thread:
+    """Starts a thread that waits in a driver. Under gevent, its copy in a forked child stops."""
+    process = os.getpid()
+
+    def run() -> None:
+        with contextlib.suppress(_ForkedError):
+            function()
+        if process != os.getpid():  # `threading` has forgotten it, and would fail at its end
+            threading.Event().wait()
+
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    thread.start()
+    return thread
 
 
 def _start_thread(function: Callable[[], None]) -> bool:

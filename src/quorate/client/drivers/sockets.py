@@ -167,8 +167,9 @@ class SocketDriver(ABC, Generic[CoreT]):
                 posted(core, now)
         ready: ClerkReady = core.take_ready()
         for outcome in ready.outcomes:
-            if (call := self._calls.pop(outcome.ticket, None)) is not None:
+            if (call := self._calls.get(outcome.ticket)) is not None:
                 call.outcome = outcome
+                del self._calls[outcome.ticket]  # not `pop`: Ctrl-C after it would drop the call
                 if call.on_result is not None:
                     self._ended.append(call)
         self._stage = _IN_IO

@@ -13,7 +13,7 @@ from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.blocking import BlockingDriver, ForkedError
+from quorate.client.drivers.blocking import BlockingDriver, start_daemon
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.doorbell import Doorbell
 
@@ -54,8 +54,7 @@ class SubscriberThread:
         self._awaited: dict[SubscriberRequest, _Submission] = {}
         self._process = os.getpid()
         self._is_closed = False
-        self._thread = threading.Thread(target=self._run, name="quorate subscriber", daemon=True)
-        self._thread.start()
+        self._thread = start_daemon("quorate subscriber", self._run)
 
     @property
     def is_closed(self) -> bool:
@@ -118,8 +117,7 @@ class SubscriberThread:
 
     def _run(self) -> None:
         try:
-            with contextlib.suppress(ForkedError):
-                self._driver.wait_until(lambda: self._is_closed)
+            self._driver.wait_until(lambda: self._is_closed)
         finally:
             if self._process == os.getpid():
                 self._is_closed = True

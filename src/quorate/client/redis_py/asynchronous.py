@@ -24,7 +24,7 @@ class BlockingConnectionPool(ConnectionPool, redis.asyncio.BlockingConnectionPoo
     """`redis.asyncio.BlockingConnectionPool` for a Quorate cluster."""
 
 
-class Redis(redis.asyncio.Redis, AsyncCoordination):
+class Redis(redis.asyncio.Redis, AsyncCoordination):  # type: ignore[misc]  # redis-py's bases disagree
     """`redis.asyncio.Redis` for a Quorate cluster; see `quorate.Redis`."""
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:

@@ -56,7 +56,7 @@ class Redis(redis.Redis, Coordination):
     def __del__(self) -> None:
         if self._owns_pool:
             take_clerk(self.connection_pool)  # the program may still use a lock or a mirror
-        super().__del__()
+        super().__del__()  # type: ignore[no-untyped-call]
 
     @property
     def _owns_pool(self) -> bool:

@@ -28,7 +28,7 @@ from quorate.client.core.feeds.listing import Listing
 from quorate.client.core.feeds.mirror import MirrorState, MirrorUpdate
 from quorate.client.core.feeds.reader import MAX_WAIT_S
 from quorate.client.drivers.asynchronous import running_loop_or_none
-from quorate.client.drivers.blocking import ForkedError
+from quorate.client.drivers.blocking import start_daemon
 from quorate.client.drivers.notices import log
 from quorate.client.drivers.subscribers import STOP_TIMEOUT_S
 from quorate.runtime.clock import monotonic_us
@@ -224,8 +224,7 @@ class Mirror(_BaseMirror[BlockingRunner]):
         self.close()
 
     def _start(self) -> None:
-        self._thread = threading.Thread(target=self._follow, name="quorate mirror", daemon=True)
-        self._thread.start()
+        self._thread = start_daemon("quorate mirror", self._follow)
 
     def _resume(self) -> None:
         if (process := os.getpid()) != self._process:
@@ -253,10 +252,7 @@ class Mirror(_BaseMirror[BlockingRunner]):
     def _follow(self) -> None:
         process = self._process
         while not self._runner.is_closed and process == os.getpid():
-            try:
-                is_updated = self._runner.run(self._update())
-            except ForkedError:
-                return
+            is_updated = self._runner.run(self._update())
             self._notify()
             if not is_updated:
                 with self._updated:

@@ -6,7 +6,6 @@ contenders.
 """
 
 import asyncio
-import contextlib
 import os
 import random
 import re
@@ -37,7 +36,7 @@ from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import ClerkError, NotExecutedError
 from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.blocking import BlockingDriver, ForkedError
+from quorate.client.drivers.blocking import BlockingDriver, start_daemon
 from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
 
@@ -108,9 +107,8 @@ class _RunningKeeper:
         self._driver = BlockingDriver(partial(_KeeperCore, route), dialer, route.cluster)
         self._core = self._driver.core
         self._process = os.getpid()
-        self._thread = threading.Thread(target=self._run, name="quorate locks", daemon=True)
-        self._thread.start()
-        # Not `atexit`, which would call it before the handlers that the program already has.
+        self._thread = start_daemon("quorate locks", self._run)
+        # This fires only at exit. `atexit` would call it before the program's earlier handlers.
         self._at_exit = weakref.finalize(self, self.close)
 
     def post(self, action: Callable[["_KeeperCore", int], object]) -> None:
@@ -129,9 +127,8 @@ class _RunningKeeper:
             self._thread.join(2 * CLOSE_PATIENCE_US / 1e6)
 
     def _run(self) -> None:
-        with contextlib.suppress(ForkedError):
-            self._driver.wait_until(lambda: self._core.is_closed)
-            self._at_exit.detach()
+        self._driver.wait_until(lambda: self._core.is_closed)
+        self._at_exit.detach()
 
 
 class AsyncKeeper:
