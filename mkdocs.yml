@@ -34,6 +34,7 @@ nav:
       - Exactly once: concepts/exactly-once.md
       - Time and expiry: concepts/time.md
   - Develop:
+      - The proxy: develop/proxy.md
       - Any Redis client: develop/redis-clients.md
       - quorate.Redis: develop/redis-py.md
       - Clerk: develop/clerk.md

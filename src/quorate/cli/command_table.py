@@ -26,6 +26,9 @@ GROUPS = {
         ),
     },
     "Use the data": {
+        "proxy": ListedCommand(
+            "quorate.cli.proxy", "Serves a cluster as one Redis that survives failed nodes."
+        ),
         "shell": ListedCommand(
             "quorate.cli.shell.shell",
             "Runs a command such as GET greeting, or opens a prompt.",

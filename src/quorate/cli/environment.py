@@ -28,14 +28,15 @@ def unknown_variables(environment: Mapping[str, str]) -> Iterator[str]:
     known += CLUSTER_VARIABLES.values()
     if set(candidates) <= {*known}:
         return
-    # All others belong to `serve`, which is slow to import: `quorate get` rarely needs it.
+    # All others belong to `serve` and `proxy`, which are slow to import and rarely needed here.
     from difflib import get_close_matches  # noqa: PLC0415
 
+    from quorate.cli.proxy import proxy  # noqa: PLC0415
     from quorate.cli.serve.options import ADMIN_PASSWORD_VARIABLE  # noqa: PLC0415
     from quorate.cli.serve.serve import serve  # noqa: PLC0415
 
     known.append(ADMIN_PASSWORD_VARIABLE)
-    known += [name for option in serve.params for name in variables_of(option)]
+    known += [name for option in (*serve.params, *proxy.params) for name in variables_of(option)]
     for name in candidates:
         if name not in known:
             similar = get_close_matches(name, known, n=1, cutoff=0.8)

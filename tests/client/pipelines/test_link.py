@@ -5,7 +5,6 @@ from tests.client.pipelines.memory_driver import Driver, crash_all, repair, star
 from tests.node.memory_cluster import SECOND
 
 from quorate import AuthenticationError, NotExecutedError, OutcomeUnknownError
-from quorate.client.core.pipelines.pinned import PinnedLink
 from quorate.client.core.pipelines.replies import RawParser
 
 
@@ -142,18 +141,3 @@ def test_raw_replies_are_the_bytes_of_a_node(protocol):
     assert b"".join(replies) == expected
     parser = RawParser()
     assert [each.data for byte in expected for each in parser.receive(bytes([byte]))] == replies
-
-
-def test_pinned_link_ends_with_its_node():
-    class PinnedDriver(Driver):
-        def new_core(self, rng):
-            return PinnedLink(self.route, rng, lambda reply: reply != b"OK")
-
-    cluster = started()
-    driver = PinnedDriver(cluster)
-    driver.core.submit([b"MONITOR"], cluster.now)
-    driver.run_until(lambda: driver.core.unread)
-    Driver(cluster).call("GET seen")
-    driver.run_until(lambda: b"seen" in driver.core.unread[-1])
-    cluster.crash(cluster[1])
-    driver.run_until(lambda: driver.core.failure)

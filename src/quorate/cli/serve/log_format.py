@@ -31,8 +31,8 @@ _LEVELS = {"quorate: error: ": "ERROR", "quorate: warning: ": "WARNING"}
 
 
 def anticipate_log_format(arguments: Sequence[str], environment: Mapping[str, str]) -> None:
-    """Applies the format of `quorate serve` to what is printed before its options are parsed."""
-    if not arguments or arguments[0] != "serve":
+    """Applies the format of a node or proxy to what is printed before its options are parsed."""
+    if not arguments or arguments[0] not in {"serve", "proxy"}:
         return
     words = [part for argument in arguments for part in argument.split("=", 1)]
     given = [value for option, value in pairwise(words) if option == "--log-format"]

@@ -262,24 +262,29 @@ def _public_address(kind: str, own: str, listened: Sequence[str]) -> str:
 
 
 def _unix_socket(options: ServeOptions) -> UnixSocketSettings | None:
-    permissions = options.unix_socket_permissions
-    if options.unix_socket is None:
+    settings = unix_socket_settings(options.unix_socket, options.unix_socket_permissions)
+    data_dir = os.path.realpath(options.data_dir)
+    if settings is not None and Path(os.path.realpath(settings.path)).is_relative_to(data_dir):
+        raise ConfigError(
+            "--unix-socket: the data directory is for the node's own files: choose a path outside "
+            "it, such as /run/quorate/quorate.sock"
+        )
+    return settings
+
+
+def unix_socket_settings(given: str | None, permissions: str | None) -> UnixSocketSettings | None:
+    if given is None:
         if permissions is not None:
             raise ConfigError(
                 "--unix-socket-permissions needs --unix-socket: give it, or remove this"
             )
         return None
-    _check_path("--unix-socket", options.unix_socket)
-    path = Path(options.unix_socket).absolute()
+    _check_path("--unix-socket", given)
+    path = Path(given).absolute()
     if (length := len(bytes(path))) > MAX_PATH_BYTES:
         raise ConfigError(
             f"--unix-socket: {path} has {length} bytes, and the path of a socket may have "
             f"{MAX_PATH_BYTES}: choose a shorter one"
-        )
-    if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(options.data_dir)):
-        raise ConfigError(
-            "--unix-socket: the data directory is for the node's own files: choose a path outside "
-            "it, such as /run/quorate/quorate.sock"
         )
     if permissions is None:
         return UnixSocketSettings(str(path))

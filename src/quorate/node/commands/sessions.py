@@ -14,7 +14,8 @@ error in the reply means that no copy of the command is ever executed.
 A transaction keeps its state in the client. A read answers with an index of the log. `QUORATE.EXEC`
 carries the watched keys with that index, and all commands. Its arguments are the number of watched
 keys; for each of them an index, 1 or 0 for whether it existed, and the key; then each call,
-preceded by its length.
+preceded by its length. With `DATABASES` before all that, each watched key is followed by its
+database, and `SELECT` chooses the database of the later calls.
 """
 
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ from quorate.codec.batch import CLOSING_ACKED, OpenSession, Submission
 from quorate.kv import transactions
 from quorate.kv.acl.users import DEFAULT_ID, User
 from quorate.kv.commands.keys import INTERNAL
+from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, Watched, encode_request
 from quorate.kv.table.definition import Command, Definition
@@ -250,6 +252,7 @@ STATELESS_TRANSACTIONS = NodeFamily(
 )
 
 _ENDS_EARLY: Final = "QUORATE.EXEC ends in the middle of a command"
+_ACROSS_DATABASES: Final = b"DATABASES"
 _PART_CALLS: Final = 512
 """This many calls are checked and encoded in a few milliseconds."""
 
@@ -303,7 +306,7 @@ def watch(context: NodeContext) -> Read:
 
 
 def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
-    watched, begin = _watched_in(arguments, 0)
+    watched, begin = _watched_in(parser, arguments, 0)
     calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None)]
     transactions.check(watched, calls, user, parser.level)
 
@@ -319,22 +322,35 @@ def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
 )
 def exec_(context: NodeContext) -> Write:
     database = context.parser.database(context.state)
-    watched, begin = _watched_in(context.arguments, database)
+    watched, begin = _watched_in(context.parser, context.arguments, database)
     calls = EncodedCalls()
-    for call in _transacted_calls(context.parser, context.arguments, begin, database):
+    only = None if context.arguments[1] == _ACROSS_DATABASES else database
+    for call in _transacted_calls(context.parser, context.arguments, begin, only):
+        if only is None and call[0] == b"SELECT":
+            database = _parse_database(call[1], context.parser)
         has_payload = call[0] == b"RESTORE"
         logged = context.parser.decode_payload(call, context.state) if has_payload else call
         calls.add(database, logged)
     return calls.write(context.state.user, watched)
 
 
-def _watched_in(arguments: Arguments, database: int) -> tuple[list[Watched], int]:
+def _parse_database(argument: bytes, parser: Parser) -> int:
+    return parse_number(argument, "database", least=0, most=databases_at(parser.level) - 1)
+
+
+def _watched_in(parser: Parser, arguments: Arguments, database: int) -> tuple[list[Watched], int]:
     """Returns the watched keys, and the position of the first call."""
-    end = 2 + 3 * parse_number(arguments[1], "watched", least=0)
+    is_across = arguments[1] == _ACROSS_DATABASES and len(arguments) > 2
+    begin = 3 if is_across else 2
+    words = 4 if is_across else 3
+    end = begin + words * parse_number(arguments[begin - 1], "watched", least=0)
     if end > len(arguments):
         raise RefusedError(_ENDS_EARLY)
     watched: list[Watched] = []
-    for position in range(2, end, 3):
+    for number in range((end - begin) // words):
+        position = begin + words * number
+        if is_across:
+            database = _parse_database(arguments[position + 3], parser)
         index = parse_number(arguments[position], "index", least=0)
         existed = parse_number(arguments[position + 1], "existed", least=0) > 0
         watched.append(Watched(database, arguments[position + 2], index, existed))

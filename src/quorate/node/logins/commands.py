@@ -40,7 +40,7 @@ from quorate.wire.resp_reply import RespVersion
 LOGIN = NodeFamily("connection", Trait.ABOUT_USERS)
 
 
-def _credentials_of_auth(arguments: Arguments) -> Credentials:
+def credentials_of_auth(arguments: Arguments) -> Credentials:
     if len(arguments) > 3:
         raise RefusedError("syntax error")
     return _limited(arguments[1] if len(arguments) == 3 else DEFAULT_NAME, arguments[-1])
@@ -50,7 +50,7 @@ def _credentials_of_auth(arguments: Arguments) -> Credentials:
     "AUTH [username] password",
     "noscript fast no_auth",
     "Logs in.",
-    access_rule=AccessRule(credentials=_credentials_of_auth),
+    access_rule=AccessRule(credentials=credentials_of_auth),
 )
 def auth(context: NodeContext, *arguments: bytes) -> Reply:
     if len(arguments) == 1 and context.part(Logins).known.users.default.passwords is None:
@@ -58,12 +58,12 @@ def auth(context: NodeContext, *arguments: bytes) -> Reply:
             "AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
         )
-    _log_in(context, _credentials_of_auth(context.arguments))
+    _log_in(context, credentials_of_auth(context.arguments))
     return OK
 
 
 def _credentials_of_hello(arguments: Arguments) -> Credentials | None:
-    return _parse_hello(arguments)[2]
+    return parse_hello(arguments)[2]
 
 
 @LOGIN.command(
@@ -76,7 +76,7 @@ def _credentials_of_hello(arguments: Arguments) -> Credentials | None:
 )
 def hello(context: NodeContext) -> Reply:
     state, overview = context.state, context.part(Overview)
-    protocol, name, credentials = _parse_hello(context.arguments)
+    protocol, name, credentials = parse_hello(context.arguments)
     if credentials is not None:
         _log_in(context, credentials)
     if context.part(Logins).is_unauthenticated(state):
@@ -118,7 +118,7 @@ def _limited(name: bytes, password: bytes) -> Credentials:
     return name, password
 
 
-def _parse_hello(
+def parse_hello(
     arguments: Arguments,
 ) -> tuple[RespVersion | None, bytes | None, Credentials | None]:
     """Returns the protocol, the connection's name and the credentials, each if it is given."""

@@ -51,7 +51,7 @@ class FailedLogins:
 
     def earliest(self, address: str, guess: tuple[bytes, bytes], arrived_at: int) -> int:
         """Returns the earliest time to check a login that has waited since `arrived_at`."""
-        failures = self._by_host.get(_host(address)) if self._by_host else None
+        failures = self._by_host.get(client_origin(address)) if self._by_host else None
         if failures is None or arrived_at > failures.last_at + FORGOTTEN_AFTER_US:
             return arrived_at
         is_repeated = _fingerprint(guess) in failures.guesses
@@ -59,7 +59,7 @@ class FailedLogins:
 
     def add(self, address: str, guess: tuple[bytes, bytes], now: int) -> None:
         """Counts a failure."""
-        host = _host(address)
+        host = client_origin(address)
         failures = self._by_host.pop(host, None)
         if failures is None or now > failures.last_at + FORGOTTEN_AFTER_US:
             failures = _Failures()
@@ -76,7 +76,7 @@ class FailedLogins:
 
     def accept(self, address: str, guess: tuple[bytes, bytes]) -> None:
         """Notes that a guess is correct, so that it is no longer delayed as a repeated failure."""
-        failures = self._by_host.get(_host(address)) if self._by_host else None
+        failures = self._by_host.get(client_origin(address)) if self._by_host else None
         if failures is not None and _fingerprint(guess) in failures.guesses:
             failures.guesses.remove(_fingerprint(guess))
 
@@ -85,7 +85,7 @@ def _fingerprint(guess: tuple[bytes, bytes]) -> bytes:
     return hashlib.sha256(b"%d %b%b" % (len(guess[0]), *guess)).digest()
 
 
-def _host(address: str) -> str:
+def client_origin(address: str) -> str:
     """Returns the origin of a client. All clients of the Unix socket have the same."""
     return unix_path(address) or origin_of(address.rpartition(":")[0].strip("[]"))
 

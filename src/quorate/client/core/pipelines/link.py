@@ -318,7 +318,9 @@ class CommandLink(RoutedCore):
             return
         request.replies.append(reply)
         request.progress_at = self._now
-        if len(request.replies) == len(request.commands):
+        if request.reply_room is not None and type(reply) is RawReply:
+            request.reply_room = max(0, request.reply_room - len(reply.data))
+        if len(request.replies) == len(request.commands) or request.reply_room == 0:
             request.generation = self._generation
             self._report(request, request.replies)
             self._connections.node_answered(self._now)

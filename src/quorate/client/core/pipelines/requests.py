@@ -50,6 +50,8 @@ class LinkRequest(msgspec.Struct, eq=False):
     gives_up_at: int | None = None
     """It ends at the first failure of a node after this time."""
     is_cancelled: bool = False
+    reply_room: int | None = None
+    """For reads with `RawParser`: it ends with fewer replies once they have this many bytes."""
 
     # The link keeps the rest.
     ticket: Ticket | None = None

@@ -1,0 +1,161 @@
+"""`quorate proxy`: one address beside a program, with failover and exactly-once writes."""
+
+import logging
+
+import click
+
+from quorate.admin.errors import CommandFailure, ExitStatus
+from quorate.cli.common.cluster_options import cluster_options
+from quorate.cli.common.node_options import ConfigError, read_addresses
+from quorate.cli.common.parameters import Seconds, Size, WholeNumber
+from quorate.cli.serve.log_format import LOG_FORMAT_VARIABLE, LOG_FORMATS, start_log, use_log_format
+from quorate.cli.serve.options import unix_socket_settings
+from quorate.client.connection.access import Access
+from quorate.protocol.addresses import is_loopback
+from quorate.proxy.core.settings import DEFAULT_TIMEOUT_US, ProxySettings
+from quorate.proxy.server import ProxyConfig, run_proxy
+from quorate.server.ports.listening import CannotListenError
+from quorate.wire.resp_limits import MIB
+
+DEFAULT_ADDRESS = "127.0.0.1:6379"
+_DEFAULTS = ProxySettings()
+_LEAST_BUFFER_BYTES = 8 * MIB
+
+
+@click.command(context_settings={"show_default": True})
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_PROXY_LISTEN",
+    help=f"The address for clients; may be repeated. By default {DEFAULT_ADDRESS}, unless "
+    "--unix-socket is given.",
+)
+@click.option(
+    "--unix-socket",
+    metavar="PATH",
+    envvar="QUORATE_PROXY_UNIX_SOCKET",
+    help="Serve clients on a Unix socket.",
+)
+@click.option(
+    "--unix-socket-permissions",
+    metavar="OCTAL",
+    envvar="QUORATE_PROXY_UNIX_SOCKET_PERMISSIONS",
+    help="Which users may connect to that socket: 660 adds the group. By default 600, its owner.",
+)
+@click.option(
+    "--listen-http",
+    metavar="HOST:PORT",
+    multiple=True,
+    envvar="QUORATE_PROXY_LISTEN_HTTP",
+    help="The address for /livez, /readyz and /metrics; may be repeated.",
+)
+@click.option(
+    "--timeout",
+    type=Seconds(0, 86_400),
+    envvar="QUORATE_PROXY_TIMEOUT",
+    help="How long a command waits for the cluster before it gets an error; 0 for no limit. Keep "
+    f"it below the clients' own timeout. By default {DEFAULT_TIMEOUT_US / 1e6:g}, and more for "
+    "libraries that are known to wait longer.",
+)
+@click.option(
+    "--max-connections",
+    type=WholeNumber(min=1),
+    default=_DEFAULTS.max_connections,
+    envvar="QUORATE_PROXY_MAX_CONNECTIONS",
+    help="The largest number of client connections.",
+)
+@click.option(
+    "--max-buffer-bytes",
+    metavar="SIZE",
+    type=Size(),
+    default=f"{_DEFAULTS.max_buffer_bytes // MIB}MiB",
+    envvar="QUORATE_PROXY_MAX_BUFFER_BYTES",
+    help="Memory for the commands and replies of all clients. Beyond it, the client with the most "
+    "is closed.",
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    envvar="QUORATE_PROXY_INSECURE",
+    help="Allow addresses that other machines can reach, although they have no TLS.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(list(LOG_FORMATS)),
+    default="text",
+    envvar=LOG_FORMAT_VARIABLE,
+    is_eager=True,
+    callback=use_log_format,
+    help="The form of the lines on standard error: plain text, or one JSON object each.",
+)
+@cluster_options
+def proxy(  # noqa: PLR0913 - its options
+    *,
+    servers: tuple[str, ...],
+    access: Access,
+    listen: tuple[str, ...],
+    unix_socket: str | None,
+    unix_socket_permissions: str | None,
+    listen_http: tuple[str, ...],
+    timeout: float | None,
+    max_connections: int,
+    max_buffer_bytes: int,
+    insecure: bool,
+    log_format: str,
+) -> None:
+    """Serves a cluster as one Redis that survives failed nodes.
+
+    Run it beside a program in any language. Each write and pop takes effect once, whichever nodes
+    fail, as long as the program waits for its reply.
+
+    Each client logs in as itself: --user and --password-file serve only /readyz. The options from
+    --listen to --insecure have variables too, such as QUORATE_PROXY_LISTEN_HTTP.
+    """
+    start_log(log_format)
+    if not listen and unix_socket is None:
+        listen = (DEFAULT_ADDRESS,)
+    try:
+        config = ProxyConfig(
+            servers=servers,
+            access=access,
+            listen=_guarded("--listen", listen, is_allowed=insecure),
+            listen_http=_guarded("--listen-http", listen_http, is_allowed=insecure),
+            unix_socket=unix_socket_settings(unix_socket, unix_socket_permissions),
+            settings=ProxySettings(
+                timeout_us=None if timeout is None else round(timeout * 1e6),
+                max_connections=max_connections,
+                max_buffer_bytes=max_buffer_bytes,
+            ),
+        )
+        _check(config)
+        has_finished = run_proxy(config)
+    except ConfigError as error:
+        raise CommandFailure(str(error), ExitStatus.USAGE) from error
+    except CannotListenError as error:
+        raise CommandFailure(str(error)) from error
+    if not has_finished:
+        raise CommandFailure(
+            "stopped before all commands had ended: their outcome is unknown, and an element that "
+            "one of them has popped may be lost"
+        )
+
+
+def _guarded(option: str, given: tuple[str, ...], *, is_allowed: bool) -> tuple[str, ...]:
+    addresses = tuple(read_addresses(given, option))
+    for address in addresses:
+        if not is_loopback(address):
+            exposure = f"{option} {address} is reachable from other machines, and has no TLS"
+            if not is_allowed:
+                raise ConfigError(
+                    f"{exposure}: use a loopback address, or allow it with --insecure"
+                )
+            logging.getLogger("quorate").warning(exposure)
+    return addresses
+
+
+def _check(config: ProxyConfig) -> None:
+    if config.settings.max_buffer_bytes < _LEAST_BUFFER_BYTES:
+        raise ConfigError(f"--max-buffer-bytes: give at least {_LEAST_BUFFER_BYTES // MIB}MiB")
+    if set(config.listen) & set(config.servers):
+        raise ConfigError("--servers has the proxy's own address: give those of the nodes")

@@ -1,0 +1,1 @@
+"""`quorate proxy`: one Redis that survives failed nodes. `core/` decides; `server` has the I/O."""

@@ -1,0 +1,211 @@
+"""`CLIENT`, which is about the proxy's own clients, and the commands that pin a client to a node.
+
+A node first gets each subcommand in a form that affects none of its connections. So the node checks
+the syntax and the user's permission, and the errors are its own.
+"""
+
+from quorate.client.core.pipelines.requests import Words
+from quorate.kv.errors import RefusedError
+from quorate.node.connections.state import ALL_REQUESTS
+from quorate.protocol.addresses import unix_path
+from quorate.protocol.integers import MAX_INTEGER, is_integer
+from quorate.proxy.core.client import NodePin, ProxyClient, Step
+from quorate.wire.resp_reply import (
+    OK,
+    encode_bulk,
+    encode_error,
+    encode_integer,
+    encode_null_array,
+    encode_reply,
+)
+
+_NO_ID = b"%d" % MAX_INTEGER
+_UNBLOCKED = encode_error("UNBLOCKED", "client unblocked via CLIENT UNBLOCK")
+_MUTED_REQUESTS = {b"ON": 0, b"OFF": ALL_REQUESTS, b"SKIP": 2}
+_TARGET_CHECK_US = 2_000
+
+
+def client_command(client: ProxyClient, words: Words) -> Step[bytes]:
+    name = words[1].upper()
+    client.command_name = b"client|" + name[:32]
+    if name in _SPECIAL and (len(words) > 2 or name in {b"GETREDIR", b"TRACKINGINFO"}):
+        return (yield from _SPECIAL[name](client, [b"CLIENT", name, *words[2:]]))
+    reply, state = (yield from client.check(words)), client.state
+    match name:
+        case b"ID":
+            return encode_integer(client.id)
+        case b"GETNAME":
+            return encode_reply(state.name or None, state.protocol)
+        case b"INFO":
+            return encode_bulk(_describe(client))
+        case b"LIST":
+            return encode_bulk(b"".join(map(_describe, _listed(client, words[2:]))))
+        case b"SETNAME":
+            state.name = words[2]
+        case b"SETINFO":
+            if words[2].upper() == b"LIB-NAME":
+                state.library = words[3]
+            else:
+                state.library_version = words[3]
+            settings = client.clients.settings
+            client.timeout_us = settings.timeout_for(state.library, state.library_version)
+    return reply.data
+
+
+def _reply(client: ProxyClient, words: Words) -> Step[bytes]:
+    mode, state = words[2].upper(), client.state
+    yield from client.check([*words[:2], b"ON" if mode in _MUTED_REQUESTS else mode, *words[3:]])
+    if mode != b"SKIP" or state.muted_requests != ALL_REQUESTS:
+        state.muted_requests = _MUTED_REQUESTS[mode]
+    return OK
+
+
+# ---------------------------------------------------------------------- other clients
+
+
+def _listed(client: ProxyClient, options: Words) -> list[ProxyClient]:
+    """Returns the clients that have one of the values after an option, or all."""
+    return [
+        other
+        for other in client.clients.by_id.values()
+        if (other.is_open or other is client)
+        and (not options or any(_matches(other, options[0], value) for value in options[1:]))
+    ]
+
+
+def _matches(client: ProxyClient, option: bytes, value: bytes) -> bool:
+    match option.upper():
+        case b"ID":
+            return client.id == int(value)
+        case b"ADDR" | b"LADDR" as side:
+            return client.addresses[side == b"LADDR"].encode() == value
+        case b"TYPE":
+            return value.lower() == (b"pubsub" if client.is_subscribed else b"normal")
+        case b"USER":
+            return client.user == value
+        case other:
+            return other == b"SKIPME"
+
+
+def _kill(client: ProxyClient, words: Words) -> Step[bytes]:
+    is_by_address = len(words) == 3
+    options = [b"ADDR", words[2], b"SKIPME", b"NO"] if is_by_address else words[2:]
+    yield from client.check([*words[:2], b"ID", _NO_ID, *options])
+    pairs = list(zip(map(bytes.upper, options[::2]), options[1::2], strict=True))
+    skipped = client if dict(pairs).get(b"SKIPME", b"YES").upper() == b"YES" else None
+    killed = [
+        other
+        for other in _listed(client, [])
+        if other is not skipped and all(_matches(other, *pair) for pair in pairs)
+    ]
+    if is_by_address and not killed:
+        raise RefusedError("No such client")
+    client.kill(killed)
+    return OK if is_by_address else encode_integer(len(killed))
+
+
+def _unblock(client: ProxyClient, words: Words) -> Step[bytes]:
+    yield from client.check([*words[:2], _NO_ID if is_integer(words[2]) else words[2], *words[3:]])
+    other = client.clients.by_id.get(int(words[2]))
+    if other is None or not other.is_blocked:
+        return encode_integer(0)
+    with_error = words[-1].upper() == b"ERROR"
+    other.unblock(_UNBLOCKED if with_error else encode_null_array(other.state.protocol))
+    return encode_integer(1)
+
+
+def _describe(client: ProxyClient) -> bytes:
+    state, pin, now = client.state, client.pin, client.clients.host.now()
+    transactions, is_tracking = state.transactions, pin is not None and pin.core.is_tracking
+    counts = [0, 0, 0] if pin is None else map(len, pin.core.names.values())
+    flags = {
+        "O": pin is not None and pin.core.is_monitor,
+        "P": client.is_subscribed,
+        "x": transactions.queue is not None,
+        "b": client.is_blocked,
+        "t": is_tracking,
+        "U": unix_path(client.addresses[0]),
+    }
+    name = client.command_name
+    fields = {
+        "id": client.id,
+        "addr": client.addresses[0],
+        "laddr": client.addresses[1],
+        "fd": 0,
+        "name": state.name.decode(),
+        "age": (now - client.opened_at) // 1_000_000,
+        "idle": (now - client.active_at) // 1_000_000,
+        "flags": "".join(letter for letter, is_set in flags.items() if is_set) or "N",
+        "db": state.database or 0,
+        **dict(zip(("sub", "psub", "ssub"), counts, strict=True)),
+        "multi": -1 if transactions.queue is None else transactions.length,
+        "watch": len(transactions.watched),
+        **dict.fromkeys(("qbuf", "qbuf-free", "argv-mem", "multi-mem", "rbs", "rbp"), 0),
+        **dict.fromkeys(("obl", "oll", "omem"), 0),
+        "tot-mem": client.buffered_bytes,
+        "events": "r",
+        "cmd": name.lower().decode() if name.translate(None, b"|._-").isalpha() else "NULL",
+        "user": client.user.decode(errors="replace"),
+        "redir": pin.redirect[0].id if pin and pin.redirect else 0 if is_tracking else -1,
+        "resp": state.protocol,
+        "lib-name": state.library.decode(),
+        "lib-ver": state.library_version.decode(),
+    }
+    return " ".join(f"{field}={value}" for field, value in fields.items()).encode() + b"\n"
+
+
+# ---------------------------------------------------------------------- pinned clients
+
+
+def on_pinned(client: ProxyClient, words: Words) -> Step[bytes]:
+    """Executes a command on the client's pinned link, which lasts while it has a purpose."""
+    yield from client.admit()
+    pin = client.pinned()
+    try:
+        data = (yield from client.ask(words, pin)).data
+    finally:
+        if not (
+            pin.is_target or pin.core.is_tracking or pin.core.is_monitor or pin.core.is_subscribed
+        ):
+            client.unpin()
+    return pin.with_own_ids(data)
+
+
+def _tracking(client: ProxyClient, words: Words) -> Step[bytes]:
+    """With `REDIRECT`, both clients are pinned to one node, which needs its id of the target."""
+    yield from client.check([*words[:2], b"OFF"])
+    position, redirect = 3, None
+    while position + 1 < len(words):
+        option, value = words[position].upper(), words[position + 1]
+        if option == b"REDIRECT" and is_integer(value):
+            words[position + 1] = _NO_ID
+            target = client.clients.by_id.get(int(value))
+            if target is not None and (pin := (yield from _pin_target(client, target))):
+                redirect, words[position + 1] = (target, pin.core.id), b"%d" % pin.core.id
+                client.pinned(pin.core.current_server)
+        position += 2 if option in {b"REDIRECT", b"PREFIX"} else 1
+    reply = yield from on_pinned(client, words)
+    if client.pin is not None:
+        client.pin.redirect = redirect
+    return reply
+
+
+def _pin_target(client: ProxyClient, target: ProxyClient) -> Step[NodePin | None]:
+    while target.is_open:
+        pin = target.pinned(None if client.pin is None else client.pin.core.current_server)
+        pin.is_target = True
+        if pin.core.id:
+            return pin
+        yield _TARGET_CHECK_US
+    return None
+
+
+_SPECIAL = {
+    b"CACHING": on_pinned,
+    b"GETREDIR": on_pinned,
+    b"KILL": _kill,
+    b"REPLY": _reply,
+    b"TRACKING": _tracking,
+    b"TRACKINGINFO": on_pinned,
+    b"UNBLOCK": _unblock,
+}

@@ -1,0 +1,74 @@
+"""`AUTH` and `HELLO`. The proxy knows no users, and lends no client a login.
+
+A node checks every `AUTH`, on a link that has logged in with the same credentials. Only then does
+the client share the links of these credentials. Nodes see only the proxy's address, so the proxy
+delays logins after failed ones itself, by a node's rules.
+"""
+
+from collections import Counter
+
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.pipelines.requests import NoRouteError, Words
+from quorate.kv.errors import RefusedError
+from quorate.node.logins.commands import credentials_of_auth, parse_hello
+from quorate.node.logins.failures import FIRST_PAUSE_US, FREE_FAILURES, client_origin
+from quorate.proxy.core.client import ProxyClient, Step
+from quorate.proxy.core.pinned import ID_IN_HELLO
+from quorate.wire.resp_reply import OK
+
+
+def auth(client: ProxyClient, words: Words) -> Step[bytes]:
+    clients, address, guess = client.clients, client.addresses[0], credentials_of_auth(words)
+    failed, origin, arrived_at = clients.failed_logins, client_origin(address), clients.host.now()
+    while True:
+        pause_us = failed.earliest(address, guess, arrived_at) - clients.host.now()
+        guesses = clients.guesses.get(origin) or Counter()
+        if pause_us <= 0 and (guess in guesses or len(guesses) < FREE_FAILURES):
+            break
+        yield max(pause_us, FIRST_PAUSE_US)
+    clients.guesses[origin] = guesses
+    guesses[guess] += 1
+    try:
+        yield from _check_login(client, words)
+    except RefusedError as error:
+        if error.code == "WRONGPASS":
+            failed.add(address, guess, clients.host.now())
+            clients.errors[error.code] += 1
+            clients.host.warn(f"the login of the client {address} has failed")
+        raise
+    finally:
+        guesses -= Counter([guess])
+        if not guesses:
+            del clients.guesses[origin]
+    failed.accept(address, guess)
+    client.sender.profile = client.sender.profile._replace(login=(b"AUTH", *guess))
+    yield from client.tell_pinned(words)
+    return OK
+
+
+def _check_login(client: ProxyClient, words: Words) -> Step[None]:
+    try:
+        yield from client.check(words, Profile((b"AUTH", *credentials_of_auth(words))))
+    except NoRouteError as failure:
+        if failure.refusal is None or (error := failure.refusal.reply) is None:
+            raise
+        raise RefusedError(error.text, code=error.code) from None
+
+
+def hello(client: ProxyClient, words: Words) -> Step[bytes]:
+    protocol, name, credentials = parse_hello(words)
+    if credentials is not None:
+        yield from auth(client, [b"AUTH", *credentials])
+    protocol = protocol or client.state.protocol
+    profile = client.sender.profile._replace(protocol=protocol)
+    reply = yield from client.check([b"HELLO"], profile)
+    client.sender.profile, client.state.protocol = profile, protocol
+    if name is not None:
+        client.state.name = name
+    yield from client.tell_pinned([b"HELLO", b"%d" % protocol])
+    return ID_IN_HELLO.sub(b"%d" % client.id, reply.data).replace(b"$7\r\nreplica", b"$6\r\nmaster")
+
+
+def close_users(client: ProxyClient, names: Words) -> None:
+    """Closes the clients of users that this client has deleted."""
+    client.kill([other for other in client.clients.by_id.values() if other.user in names])

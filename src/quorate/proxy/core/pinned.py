@@ -1,0 +1,166 @@
+"""The core of a connection that stays with one node: for subscriptions, tracking and `MONITOR`.
+
+It finds and greets a node like any other, and ends when that node fails. Nothing is sent twice, and
+no session protects its writes. Replies and pushes keep their order.
+
+A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
+apart: to a subscriber or a cache, a node answers it only while it is in touch with a majority.
+"""
+
+import random
+import re
+from collections import deque
+
+from quorate.client.core.engine.connections import Unanswered
+from quorate.client.core.engine.interface import ClerkReady
+from quorate.client.core.engine.route import Route
+from quorate.client.core.engine.routed import RoutedCore
+from quorate.client.core.errors import is_busy, is_error
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.client.core.pipelines.requests import LinkRequest, Words
+from quorate.client.core.pipelines.subscriber import PING_INTERVAL_US, SUBSCRIPTION_COMMANDS
+
+ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
+
+_MESSAGES = (b"message", b"pmessage", b"smessage")
+_is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
+_OWN_PING = [b"PING"]
+_OWN_HELLO = [b"HELLO"]
+_NO_REPLY = RawReply(None, b"")
+
+
+class PinnedLink(RoutedCore):
+    """It takes one request at a time."""
+
+    def __init__(self, route: Route, rng: random.Random) -> None:
+        super().__init__(route._replace(follows_leader=False), rng)
+        self.unread: deque[bytes | LinkRequest] = deque()
+        """Pushes, and requests that have all their replies."""
+        self.has_ended = False
+        self.id = 0
+        """By which the node knows the connection; 0 until it has said so."""
+        self.names: dict[bytes, set[bytes]] = {
+            kind: set() for kind in (b"subscribe", b"psubscribe", b"ssubscribe")
+        }
+        self.is_monitor = False
+        self.is_tracking = False
+        self._protocol = route.profile.protocol
+        self._request: LinkRequest | None = None
+        self._unsent: list[Words] = [_OWN_HELLO]
+        self._sent: deque[Words] = deque()
+        self._confirmed = 0  # names of the first command that was sent
+        self._between: list[bytes] = []  # pushes that go before the request's next reply
+        self._has_caching = False  # a `PING` would use up the client's `CLIENT CACHING`
+        self._number: int | None = None
+        self._heard_at = 0
+
+    @property
+    def is_subscribed(self) -> bool:
+        return any(self.names.values())
+
+    def submit(self, request: LinkRequest, now: int) -> None:
+        self._now, self._request = now, request
+        self._unsent += request.commands
+
+    def close(self, now: int) -> None:
+        self.has_ended = True
+        self.disconnected(now)
+
+    def received(self, connection: int, reply: RawReply, now: int) -> None:
+        self._now = self._heard_at = now
+        if connection != self._number:
+            self._connections.received(connection, reply.value, now)
+        elif self.has_ended or is_busy(reply.value):
+            self.has_ended = True
+        elif (answer := self._answer_in(reply)) is None:
+            self.progressed(connection, now)
+        else:
+            self._connections.received(connection, reply.value, now)
+            self._connections.node_answered(now)
+            if (command := self._sent.popleft()) is _OWN_HELLO:
+                found = ID_IN_HELLO.search(reply.data)
+                self.id, self.has_ended = int(found[0]) if found else 0, not found
+            elif command is not _OWN_PING:
+                self._add_reply(command, answer)
+
+    def _answer_in(self, reply: RawReply) -> RawReply | None:
+        """Passes a push on. Returns the reply to the first command, if that is complete."""
+        kind = reply.value[0] if isinstance(reply.value, list) and reply.value else None
+        name = self._sent[0][0] if self._sent else b""
+        if name in SUBSCRIPTION_COMMANDS and kind == name.lower():
+            self.unread.append(reply.data)
+            return _NO_REPLY if self._confirm(name.lower(), reply.value[1]) else None
+        is_push = (
+            not self._sent
+            or reply.data.startswith(b">")
+            or (self._protocol == 2 and self.is_subscribed and kind in _MESSAGES)
+            or (self.is_monitor and _is_monitor_line(reply.data))
+        )
+        if not is_push:
+            return reply
+        is_between = self._request is not None and self._request.replies
+        (self._between if is_between else self.unread).append(reply.data)
+        return None
+
+    def _confirm(self, kind: bytes, name: bytes) -> bool:
+        """Notes one confirmation; returns whether it is the last of its command."""
+        names, expected = self.names[kind.replace(b"un", b"")], len(self._sent[0]) - 1
+        (names.add if kind in self.names else names.discard)(name)
+        self._confirmed += 1
+        return self._confirmed == expected if expected else not names
+
+    def _add_reply(self, command: Words, reply: RawReply) -> None:
+        request, self._confirmed = self._request, 0
+        assert request is not None
+        if not is_error(reply.value):
+            self._note_effect(command)
+        if self._between:
+            reply, self._between = RawReply(reply.value, b"".join([*self._between, reply.data])), []
+        request.replies.append(reply)
+        if len(request.replies) == len(request.commands):
+            request.generation, self._request = self._pin.generation, None
+            self.unread.append(request)
+
+    def _note_effect(self, command: Words) -> None:
+        self._has_caching &= command[0] == b"CLIENT"
+        match command:
+            case [b"MONITOR"]:
+                self.is_monitor = True
+            case [b"HELLO", protocol]:
+                self._protocol = int(protocol)
+            case [b"CLIENT", b"TRACKING", mode, *_]:
+                self.is_tracking = mode.upper() == b"ON"
+            case [b"CLIENT", b"CACHING", _]:
+                self._has_caching = True
+
+    def deadline(self) -> int | None:
+        times = (self._connections.deadline(has_work=self._is_searching), self._ping_at)
+        return min((time for time in times if time is not None), default=None)
+
+    def take_ready(self) -> ClerkReady:
+        connections = self._connections
+        self._lost(connections.advance(self._now, has_work=self._is_searching))
+        if self.has_ended or connections.take_denial(self._now) is not None:
+            self.close(self._now)
+        self._number = connections.current_number
+        if self._number is not None:
+            commands, self._unsent = self._unsent, []
+            if not commands and (ping_at := self._ping_at) is not None and self._now >= ping_at:
+                commands = [_OWN_PING]
+            self._sent += commands
+            for command in commands:
+                connections.send_alone(command, tuple(command), self._now)
+        return connections.take_ready([])
+
+    @property
+    def _ping_at(self) -> int | None:
+        if self.has_ended or self._sent or self._has_caching:
+            return None
+        return self._heard_at + PING_INTERVAL_US if self.is_tracking or self.is_subscribed else None
+
+    @property
+    def _is_searching(self) -> bool:
+        return self._number is None and not self.has_ended
+
+    def _lost(self, _unanswered: Unanswered) -> None:
+        self.has_ended |= self._number not in {None, self._connections.current_number}
