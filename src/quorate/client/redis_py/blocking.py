@@ -38,6 +38,8 @@ class Redis(redis.Redis, Coordination):
         self, *arguments: Any, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any
     ) -> None:
         self._retry_timeout = retry_timeout
+        # redis-py sets this itself from 5.0.1 on.
+        self.auto_close_connection_pool = options.get("connection_pool") is None
         super().__init__(*arguments, **options)
 
     def __setattr__(self, name: str, value: Any) -> None:
@@ -67,7 +69,9 @@ class Redis(redis.Redis, Coordination):
     def from_url(cls, url: str, *arguments: Any, **options: Any) -> Self:
         """As in redis-py; the URL may have several nodes: `redis://db1:7001,db2:7001/0`."""
         url, hosts = split_url(url)
-        return cast("Self", super().from_url(url, *arguments, **options | hosts))
+        client = cast("Self", super().from_url(url, *arguments, **options | hosts))
+        client.auto_close_connection_pool = True
+        return client
 
 
 def _close_clerk(pool: object) -> None:
