@@ -74,7 +74,8 @@ test-lowest: $(LOWEST_INSTALLED)  ## quick tests with the lowest versions that p
 	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "not machines and not soak" \
 	    tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
 	    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
-	    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py
+	    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
+	    tests/client/test_celery.py
 	$(LOWEST_VENV)/bin/python -m pytest -n logical --dist loadgroup -m "$(QUICK)" -k "not (test_close and Redis)" \
 	    tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 
@@ -183,7 +184,7 @@ $(LOWEST_INSTALLED): $(INSTALLED) scripts/lowest_versions
 	$(RUN) venv --clear $(LOWEST_VENV)
 	$(VENV)/bin/python scripts/lowest_versions > $(LOWEST_VENV)/constraints.txt
 	$(LOWEST_VENV)/bin/python -m pip install --quiet --disable-pip-version-check \
-	    --constraint $(LOWEST_VENV)/constraints.txt --editable '.[test]'
+	    --constraint $(LOWEST_VENV)/constraints.txt --editable '.[celery,test]'
 	@touch $@
 
 $(FUZZ_INSTALLED): $(INSTALLED) constraints-fuzz.txt

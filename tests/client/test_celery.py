@@ -1,15 +1,21 @@
-"""`quorate.celery` within one process. `test_job_queues.py` has real workers."""
+"""`quorate.celery`, also with the oldest Celery. `test_job_queues.py` has workers under faults."""
 
 import asyncio
+import contextlib
+import threading
 
 import pytest
 import redis
+from tests.integration.job_workers import celery_jobs, check_each_ran_once, worker
 from tests.integration.lossy_proxy import losing_reply
+from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S
 
+import quorate
 from quorate.tools.local_cluster.cluster import LocalCluster
 
 celery = pytest.importorskip("celery")
+OperationalError = pytest.importorskip("kombu.exceptions").OperationalError
 pytestmark = pytest.mark.processes
 
 TRANSPORT = "quorate.celery:Transport"
@@ -66,3 +72,114 @@ def test_result_from_a_gap_is_fetched(one_node, key):
         assert app.AsyncResult(key).get(HANG_S, on_interval=store_in_a_gap, interval=0.01) == 7
         app.backend.result_consumer.stop()
         app.backend.client.connection_pool.disconnect()
+
+
+def new_app(url, **settings):
+    app = celery.Celery(broker=url, set_as_current=False)
+    app.conf.update(broker_transport=TRANSPORT, **settings)
+    return app
+
+
+def test_reports_have_no_password(one_node, key):
+    """`inspect stats` showed the broker's URL, and `inspect conf` the backend's."""
+    url = f"redis://{key.encode().hex()}:hidden%2Fwords@{one_node.servers[0]}/3"
+    app = new_app(f"{url};{url}", result_backend=f"quorate.celery:Backend+{url};{url}")
+    with app, app.connection() as broker, one_node.redis(1) as plain:
+        stats = broker.info()
+        assert stats.pop("password") == "hidden/words"  # as a worker does
+        reports = [stats, broker, app.bugreport(), app.conf.table(), app.backend.as_uri()]
+        assert "hidden" not in repr(reports)
+        assert broker.as_uri(include_password=True) == url
+        plain.execute_command("ACL SETUSER", key.encode().hex(), "on", ">hidden/words", "+@all")
+        with broker.clone() as clone:
+            assert clone.default_channel.client.acl_whoami() == key.encode().hex()
+        plain.acl_deluser(key.encode().hex())
+
+
+@pytest.mark.long
+def test_prefork_worker(start_cluster, tmp_path, monkeypatch):
+    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    jobs = celery_jobs(tmp_path, monkeypatch, "one_job", cluster.servers)
+    options = ["--concurrency=1", "--without-mingle"]
+    with jobs.app, jobs.store, worker(tmp_path, "celery", "-A", "one_job", "worker", *options):
+        assert jobs.work.delay(0).get(HANG_S) == 0
+        check_each_ran_once(jobs.store, 1)
+        jobs.app.backend.result_consumer.stop()
+
+
+# ---------------------------------------------------------------------- long outages
+
+IMPATIENT = {"broker_transport_options": {"retry_timeout": 0.2}}
+
+
+@contextlib.contextmanager
+def outage_at(node, marker):
+    """Yields a URL and an event. An outage lasts from the reply after `marker` to the event."""
+    restored = threading.Event()
+    with losing_reply(node.address(1), marker, restored=restored) as port:
+        yield f"redis://127.0.0.1:{port}/3", restored
+
+
+@pytest.mark.long
+def test_task_with_an_unknown_outcome_is_not_sent_again(one_node, key):
+    """kombu's retry sent it a second time."""
+    with outage_at(one_node, b"LPUSH") as (url, restored), new_app(url, **IMPATIENT) as app:
+        policy = {"errback": lambda *_: restored.set()}
+        with pytest.raises(OperationalError, match="may have been sent") as raised:
+            app.send_task("work", queue=key, retry_policy=policy)
+    assert isinstance(raised.value.__cause__, quorate.OutcomeUnknownError)
+    with redis.Redis(*one_node.address(1), db=3) as plain:
+        assert plain.llen(key) == 1
+
+
+@pytest.mark.long
+def test_reconnecting_has_its_own_timeout(one_node, key):
+    """Each of kombu's retries waited for `retry_timeout`."""
+    errors = []
+
+    def end_outage_at_second(error, _interval):
+        errors.append(str(error))
+        if len(errors) == 2:
+            restored.set()
+
+    with outage_at(one_node, b"SADD") as (url, restored), new_app(url, **IMPATIENT) as app:
+        app.send_task("work", queue=key, retry_policy={"errback": end_outage_at_second})
+    assert "for 0.2 s" in errors[0]
+    assert "for 1 s" in errors[1]
+    with redis.Redis(*one_node.address(1), db=3) as plain:
+        assert plain.llen(key) == 1
+
+
+@pytest.mark.long
+def test_sending_does_not_retry_the_backend(one_node, key):
+    """`delay` waited for `retry_timeout` 22 times."""
+    with outage_at(one_node, b"SUBSCRIBE") as (url, restored):
+        app = new_app(
+            f"redis://{one_node.servers[0]}/3",
+            result_backend=f"quorate.celery:Backend+{url}?retry_timeout=0.2",
+            result_backend_transport_options={"retry_policy": {"max_retries": None}},
+        )
+        with app:
+            with pytest.raises(OperationalError, match="not subscribed"):
+                app.send_task("work", queue=key, task_id=key)
+            restored.set()
+            app.backend.mark_as_done(key, 7)
+            assert app.send_task("work", queue=key, task_id=key).get(HANG_S) == 7
+            assert app.backend.client.llen(key) == 1
+            app.backend.result_consumer.stop()
+
+
+@pytest.mark.long
+def test_taken_task_is_kept_until_it_is_recorded(one_node, key):
+    """The worker dropped its only copy at the connection error."""
+    with (
+        outage_at(one_node, b"ZADD") as (url, restored),
+        new_app(url, **IMPATIENT) as app,
+        app.connection() as broker,
+        broker.SimpleQueue(key) as queue,
+    ):
+        queue.put("task")
+        threading.Timer(1.5, restored.set).start()  # several times `retry_timeout`
+        message = queue.get(timeout=HANG_S)
+        message.ack()
+        assert message.payload == "task"

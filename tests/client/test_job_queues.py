@@ -1,19 +1,24 @@
-"""Workers of Celery and RQ on Quorate's connections, while the nodes are killed in turn.
+"""Workers of Celery and RQ on Quorate's connections, while nodes fail.
 
 A test is skipped unless its packages are installed.
 """
 
 import importlib.util
+import pickle
+import threading
 from datetime import timedelta
 
 import pytest
+import redis
 from tests.client.test_quorate_redis import killed_in_turn
 from tests.integration.job_workers import celery_jobs, check_each_ran_once, jobs_module, worker
+from tests.integration.lossy_proxy import losing_reply
+from tests.support.cluster import QUICK_ELECTION
 from tests.support.eventually import HANG_S, eventually
 
 import quorate
 
-pytestmark = [pytest.mark.processes, pytest.mark.soak, pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
 
 JOBS = 300
 
@@ -25,6 +30,7 @@ def work(number):
 """
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("queues", [["default"], ["default", "other"]], ids=["BLMOVE", "BLPOP"])
 def test_rq(start_cluster, tmp_path, monkeypatch, queues):
     rq = pytest.importorskip("rq")
@@ -45,6 +51,7 @@ def test_rq(start_cluster, tmp_path, monkeypatch, queues):
             check_each_ran_once(store, JOBS)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "eventlet"])
 def test_celery(start_cluster, tmp_path, monkeypatch, pool):
     pytest.importorskip("celery")
@@ -61,3 +68,53 @@ def test_celery(start_cluster, tmp_path, monkeypatch, pool):
                 assert all(result.get(HANG_S) == n for n, result in results.items())
         check_each_ran_once(jobs.store, JOBS)
         eventually(jobs.app.control.ping, "the worker still listens to commands")
+
+
+def test_pop_that_kombu_drops_is_put_back(start_cluster, tmp_path, monkeypatch):
+    """kombu disconnects when a `BRPOP` is late. Its task was given up ten seconds after that."""
+    celery = pytest.importorskip("celery")
+    pytest.importorskip("kombu", minversion="5.7")
+    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    log, restored = tmp_path / "log", threading.Event()
+    log.touch()
+    settings = {"retry_timeout": None, "health_check_interval": 0.5}
+    # A heartbeat would keep the worker's loop from noticing the late reply.
+    options = ["--concurrency=1", "--without-heartbeat", "--without-mingle", f"--logfile={log}"]
+    with losing_reply(cluster.address(1), b"QUORATE.ATTEMPT", restored=restored) as port:
+        jobs = celery_jobs(tmp_path, monkeypatch, "late_jobs", [f"127.0.0.1:{port}"], **settings)
+        with jobs.store, worker(tmp_path, "celery", "-A", "late_jobs", "worker", *options):
+            with celery.Celery(
+                broker=f"redis://{cluster.servers[0]}/1", set_as_current=False
+            ) as direct:
+                eventually(lambda: direct.control.ping(limit=1), "the worker has started")
+                direct.send_task(jobs.work.name, [0])
+            eventually(lambda: "a cancelled pop" in log.read_text(), "the caller has left its pop")
+            assert "dropping stale connection" in log.read_text()
+            restored.set()
+            check_each_ran_once(jobs.store, 1)
+
+
+def test_spawn_worker_writes_once(start_cluster, tmp_path, monkeypatch):
+    """It writes the pool's options into the source of a process, which had a syntax error."""
+    rq = pytest.importorskip("rq")
+    cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
+    jobs = jobs_module(tmp_path, monkeypatch, "spawned_jobs", RQ_JOBS)
+    with cluster.redis(1) as store, losing_reply(cluster.address(1), b"\ndone\r") as port:
+        job = rq.Queue(connection=store).enqueue(jobs.work, 0)
+        url = f"redis://127.0.0.1:{port},{cluster.servers[0]}/0"
+        options = ["--connection-class=quorate.Redis", "--worker-class=rq.SpawnWorker"]
+        with worker(tmp_path, "rq.cli", "worker", f"--url={url}", *options):
+            eventually(lambda: job.is_finished or job.is_failed, "the job has ended")
+        assert store.lrange("done", 0, -1) == [b"0"]
+
+
+@pytest.mark.parametrize("client_class", [quorate.Redis, redis.Redis])
+def test_rq_rebuilds_a_pool(one_node, client_class):
+    """As its scheduler and its pool of workers do."""
+    parse = pytest.importorskip("rq.connections").parse_connection
+    first = quorate.Redis(host=one_node.servers[0], db=3)
+    assert parse(first) == parse(first)  # registries compare these
+    _, connection_class, options = pickle.loads(pickle.dumps(parse(first)))
+    pool = redis.ConnectionPool(connection_class=connection_class, **options)
+    assert client_class(connection_pool=pool).client_info()["db"] == 3
+    pool.disconnect()

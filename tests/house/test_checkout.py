@@ -1,5 +1,6 @@
 """The files of the checkout: version, pinned dependencies, and no traces of a machine."""
 
+import itertools
 import re
 import tomllib
 from collections.abc import Iterator
@@ -49,6 +50,6 @@ def test_dependencies_are_pinned():
         if line and not line.startswith("#")
     )
     extras = PROJECT["optional-dependencies"]
-    for requirement in [*PROJECT["dependencies"], *extras["test"], *extras["dev"]]:
-        if requirement != "quorate[test]":
-            assert re.split(r"[<>=!~ ]", requirement)[0] in pins
+    for requirement in [*PROJECT["dependencies"], *itertools.chain(*extras.values())]:
+        if not requirement.startswith("quorate["):
+            assert re.split(r"[<>=!~ \[]", requirement)[0] in pins

@@ -16,6 +16,7 @@ from quorate.client.drivers.doorbell import Doorbell
 from quorate.client.drivers.notices import log
 from quorate.client.drivers.subscribers import SubscriberThread
 from quorate.client.redis_py.connection import OnceConnection
+from quorate.client.redis_py.copied_options import unpacked
 from quorate.client.redis_py.errors import for_redis_py
 from quorate.runtime.clock import monotonic_us
 
@@ -48,7 +49,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
     """A program may poll its `_sock`, as kombu does; a blocking command then waits in a thread."""
 
     def __init__(self, **options: Any) -> None:
-        super().__init__(BlockingDriver, None, **options)
+        super().__init__(BlockingDriver, None, **unpacked(options))
         self._subscriber: SubscriberThread | None = None
         self._is_in_use = False
         self._bell: Doorbell | None = None

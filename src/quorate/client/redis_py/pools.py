@@ -12,6 +12,7 @@ import redis.asyncio
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
+from quorate.client.redis_py.copied_options import PoolOptions, unpacked
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS
 
@@ -58,19 +59,22 @@ def adopt(pool: Any, connection_class: type[Any], retry_timeout: float | None) -
         ValueError: the pool or its options cannot be used.
     """
     with _lock:
-        if connection_class in getattr(pool.connection_class, "__mro__", ()):
-            return
-        if getattr(pool, "cache", None):
-            raise ValueError(_UNSUPPORTED)
-        options = {"retry_timeout": retry_timeout} | pool.connection_kwargs
-        options = once_options(pool.connection_class, options)
-        made = ("_available_connections", "_in_use_connections", "_connections")
-        if any(getattr(pool, name, None) for name in made):
-            raise ValueError(
-                "this pool has plain connections already: give quorate.Redis a new one"
-            )
-        pool.connection_kwargs.update(options)
-        pool.connection_class = connection_class
+        if connection_class not in getattr(pool.connection_class, "__mro__", ()):
+            pool.connection_kwargs = _adopted_options(pool, retry_timeout)
+            pool.connection_class = connection_class
+        if isinstance(pool, redis.ConnectionPool) and type(pool.connection_kwargs) is dict:
+            pool.connection_kwargs = PoolOptions(pool.connection_kwargs, connection_class)
+
+
+def _adopted_options(pool: Any, retry_timeout: float | None) -> dict[str, Any]:
+    if getattr(pool, "cache", None):
+        raise ValueError(_UNSUPPORTED)
+    options = {"retry_timeout": retry_timeout} | unpacked(pool.connection_kwargs)
+    options = once_options(pool.connection_class, options)
+    made = ("_available_connections", "_in_use_connections", "_connections")
+    if any(getattr(pool, name, None) for name in made):
+        raise ValueError("this pool has plain connections already: give quorate.Redis a new one")
+    return options
 
 
 def once_options(link_class: type[Any], options: dict[str, Any]) -> dict[str, Any]:
