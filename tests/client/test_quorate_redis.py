@@ -567,3 +567,28 @@ def test_counter_while_nodes_are_killed(start_cluster, total):
             values = sorted(itertools.chain(*threads.map(count_100, [client] * (total // 100))))
         assert values == list(range(1, total + 1))
         assert int(client.get("counter")) == total
+
+
+def test_error_of_a_credential_provider_keeps_its_class(one_node):
+    """It became a `ConnectionError`, which programs retry."""
+
+    class Vault(redis.CredentialProvider):
+        def get_credentials(self):
+            raise KeyError("sealed")
+
+    with quorate.Redis(host=one_node.servers[0], credential_provider=Vault()) as client:
+        with pytest.raises(KeyError, match="sealed"):
+            client.get("any")
+        with client.pubsub() as subscriber, pytest.raises(KeyError, match="sealed"):
+            subscriber.subscribe("any")
+
+
+def test_copied_pool_with_a_connect_function_has_its_own_database(one_node, key):
+    """It shared the link of the first pool, and wrote to that database."""
+    greet = redis.Connection.on_connect
+    with quorate.Redis(host=one_node.servers[0], redis_connect_func=greet) as first:
+        pool = first.connection_pool
+        copied = redis.ConnectionPool(pool.connection_class, **pool.connection_kwargs | {"db": 3})
+        assert first.incr(key) == 1
+        assert redis.Redis(connection_pool=copied).incr(key) == 1
+        copied.disconnect()

@@ -12,7 +12,6 @@ from quorate.client.core.pipelines.requests import Words
 from quorate.client.drivers.asynchronous import AsyncDriver, run_call
 from quorate.client.drivers.subscribers import AsyncSubscriber
 from quorate.client.redis_py.connection import OnceConnection
-from quorate.client.redis_py.errors import for_redis_py
 
 
 class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
@@ -56,7 +55,7 @@ class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
                 self._begin_call()
                 self._add_replies(commands, await run_call(self._caller, commands))
         except ClerkError as error:
-            raise for_redis_py(error) from None
+            raise self._error_for(error) from None
 
     def _present_subscriber(self) -> AsyncSubscriber:
         if self._subscriber is None or self._subscriber.is_closed:

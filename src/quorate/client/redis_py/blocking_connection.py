@@ -17,7 +17,6 @@ from quorate.client.drivers.notices import log
 from quorate.client.drivers.subscribers import SubscriberThread
 from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.copied_options import unpacked
-from quorate.client.redis_py.errors import for_redis_py
 from quorate.runtime.clock import monotonic_us
 
 STALLED_S = 10.0
@@ -114,7 +113,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
                 return
             self._add_replies(commands, run_call(self._caller, call))
         except ClerkError as error:
-            raise for_redis_py(error) from None
+            raise self._error_for(error) from None
         if self._bell is not None:
             self._bell.ring()
 

@@ -11,7 +11,7 @@ import redis
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
-from quorate.client.core.errors import ClerkError
+from quorate.client.core.errors import ClerkError, TlsError
 from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
@@ -35,8 +35,11 @@ MIN_PAUSE_US = 5_000
 MAX_PAUSE_US = 250_000
 """The bounds of the pause between two attempts to connect."""
 
-_DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func")
+_GREETED_WITH = ("client_name", "db", "password", "protocol", "username")
+"""With a `redis_connect_func`, the dialer applies these, and profiles do not differ."""
+_DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_GREETED_WITH)
 """Connections share links only if their options with these prefixes are equal."""
+_dialers: weakref.WeakValueDictionary[object, RedisPyDialer] = weakref.WeakValueDictionary()
 _shared_links: weakref.WeakValueDictionary[object, SharedLinks[Any]] = weakref.WeakValueDictionary()
 
 
@@ -90,12 +93,13 @@ class OnceConnection(Generic[LinkDriver]):
         timeout_s = min(options.get("socket_timeout") or link_timeout, link_timeout)
         settings = _settings_for(timeout_s, options.get("socket_connect_timeout") or timeout_s)
         self.route = Route(cluster_of(options), cluster_pin, settings, _profile_of(plain))
-        self.dialer = RedisPyDialer(link_class, options, settings.connect_timeout_us)
         timeout_us = None if retry_timeout is None else int(float(retry_timeout) * 1e6)
         self._state = ClientState(self.route.profile, timeout_us, slice_us=slice_for(settings))
         # The pin stands for the pool, unless a program has copied its options into another.
         dialed_with = repr([each for each in options.items() if each[0].startswith(_DIALED_WITH)])
         key = (cluster_pin, self.route.cluster, link_class, dialed_with, scope)
+        dialer = RedisPyDialer(link_class, options, settings.connect_timeout_us)
+        self.dialer = _dialers.setdefault(key, dialer)
         links = SharedLinks(partial(_new_link, driver_class, self.route, self.dialer))
         self._caller: RedisCaller[LinkDriver] = RedisCaller(
             self._state, _shared_links.setdefault(key, links)
@@ -146,6 +150,10 @@ class OnceConnection(Generic[LinkDriver]):
         if self._subscriptions is not None:
             self._subscriptions, self._has_lost_subscriptions = None, True
 
+    def _error_for(self, error: ClerkError) -> Exception:
+        is_from_dialer = isinstance(error, TlsError)
+        return (is_from_dialer and self.dialer.program_error) or for_redis_py(error)
+
     def _next_reply(self, *, disable_decoding: bool) -> Any:
         if not self._replies:
             raise redis.ConnectionError("no reply is due, or the connection was closed")
@@ -153,7 +161,7 @@ class OnceConnection(Generic[LinkDriver]):
         if type(reply) is ErrorReply:
             raise parse_error(str(reply))
         if isinstance(reply, Exception):
-            raise for_redis_py(reply) if isinstance(reply, ClerkError) else reply
+            raise self._error_for(reply) if isinstance(reply, ClerkError) else reply
         encoder = self._unconnected.encoder
         if disable_decoding or not encoder.decode_responses:
             return reply

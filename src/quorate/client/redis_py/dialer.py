@@ -27,6 +27,8 @@ class RedisPyDialer(Dialer):
 
     def __init__(self, link_class: type[Any], options: dict[str, Any], timeout_us: int) -> None:
         super().__init__(None, timeout_us, partial(FastParser, parse_error))
+        self.program_error: Exception | None = None
+        """The last lasting problem, if the program's credential provider or greeting raised it."""
         self._link_class = link_class
         timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), self._timeout_s)
         self._options = options | timeouts | {"retry": None, "health_check_interval": 0}
@@ -63,9 +65,13 @@ class RedisPyDialer(Dialer):
     def lasting_problem(self, error: Exception) -> str:
         for cause in (error, error.__context__):
             if isinstance(cause, ssl.SSLError) and tls_problem(cause):
+                self.program_error = None
                 return f"Error {cause.errno} connecting to the node. {cause}."
         may_pass = isinstance(error, OSError | redis.ConnectionError | redis.TimeoutError)
-        return "" if may_pass and not isinstance(error, redis.AuthenticationError) else repr(error)
+        if may_pass and not isinstance(error, redis.AuthenticationError):
+            return ""
+        self.program_error = error
+        return repr(error)
 
     def _plain_connection(self, server: str) -> Any:
         host, port = parse_address(server)
