@@ -72,22 +72,21 @@ def test_celery(start_cluster, tmp_path, monkeypatch, pool):
 
 def test_pop_that_kombu_drops_is_put_back(start_cluster, tmp_path, monkeypatch):
     """kombu disconnects when a `BRPOP` is late. Its task was given up ten seconds after that."""
-    celery = pytest.importorskip("celery")
     pytest.importorskip("kombu", minversion="5.7")
     cluster = start_cluster(nodes=1, serve_options=QUICK_ELECTION)
     log, restored = tmp_path / "log", threading.Event()
     log.touch()
-    settings = {"retry_timeout": None, "health_check_interval": 0.5}
-    # A heartbeat would keep the worker's loop from noticing the late reply.
-    options = ["--concurrency=1", "--without-heartbeat", "--without-mingle", f"--logfile={log}"]
+    # Any other command would block the worker's loop before it notices the late reply.
+    settings = {
+        "broker_transport_options": {"retry_timeout": None, "health_check_interval": 0.5},
+        "worker_enable_remote_control": False,
+    }
+    options = [f"--without-{each}" for each in ("gossip", "heartbeat", "mingle")]
+    options += ["--concurrency=1", f"--logfile={log}"]
     with losing_reply(cluster.address(1), b"QUORATE.ATTEMPT", restored=restored) as port:
         jobs = celery_jobs(tmp_path, monkeypatch, "late_jobs", [f"127.0.0.1:{port}"], **settings)
+        jobs.work.apply_async([0], ignore_result=True)
         with jobs.store, worker(tmp_path, "celery", "-A", "late_jobs", "worker", *options):
-            with celery.Celery(
-                broker=f"redis://{cluster.servers[0]}/1", set_as_current=False
-            ) as direct:
-                eventually(lambda: direct.control.ping(limit=1), "the worker has started")
-                direct.send_task(jobs.work.name, [0])
             eventually(lambda: "a cancelled pop" in log.read_text(), "the caller has left its pop")
             assert "dropping stale connection" in log.read_text()
             restored.set()

@@ -17,7 +17,7 @@ app = celery.Celery()
 app.conf.broker_transport = "quorate.celery:Transport"
 app.conf.broker_url = {urls!r}
 app.conf.result_backend = "quorate.celery:Backend+" + {urls!r}
-app.conf.broker_transport_options = {options!r}
+app.conf.update({settings!r})
 store = quorate.Redis(host={hosts!r})
 
 @app.task
@@ -47,10 +47,10 @@ def jobs_module(directory, monkeypatch, name, source):
     return importlib.import_module(name)
 
 
-def celery_jobs(directory, monkeypatch, name, servers, **transport_options):
+def celery_jobs(directory, monkeypatch, name, servers, **settings):
     """Returns a module with Celery's `app`, its task `work`, and the `store` that has the list."""
     urls = ";".join(f"redis://{each}/1" for each in servers)
-    source = _CELERY_JOBS.format(urls=urls, hosts=",".join(servers), options=transport_options)
+    source = _CELERY_JOBS.format(urls=urls, hosts=",".join(servers), settings=settings)
     return jobs_module(directory, monkeypatch, name, source)
 
 
