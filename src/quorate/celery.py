@@ -27,6 +27,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 import redis
 from celery.app import utils as celery_reports
+from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
 from kombu.exceptions import OperationalError
 from kombu.transport import redis as kombu_redis
@@ -93,7 +94,8 @@ class _Channel(kombu_redis.Channel):
         if options["retry_timeout"] is not None:
             pool = redis.ConnectionPool(**options | {"retry_timeout": _RECONNECT_TIMEOUT_S})
             try:
-                redis.Redis(connection_pool=pool).ping()
+                with suppress(redis.ResponseError):  # a node answers `PING` without a majority
+                    self.Client(connection_pool=pool).exists(self.unacked_key)
             finally:
                 pool.disconnect()
 
@@ -187,6 +189,8 @@ class Backend(celery_redis.RedisBackend):
         return options | _hosts(urls)
 
     def _get_pool(self, **options: Any) -> ConnectionPool:
+        if options.get("socket_timeout") == DEFAULTS["redis_socket_timeout"]:
+            del options["socket_timeout"]  # frozen nodes would hold a call for two minutes
         return ConnectionPool(**options)
 
     def as_uri(self, include_password: bool = False) -> str:  # noqa: FBT001, FBT002

@@ -169,6 +169,14 @@ def test_sending_does_not_retry_the_backend(one_node, key):
             app.backend.result_consumer.stop()
 
 
+@pytest.mark.parametrize(("settings", "timeout_s"), [({}, None), ({"redis_socket_timeout": 9}, 9)])
+def test_backend_takes_only_a_chosen_socket_timeout(one_node, settings, timeout_s):
+    """With Celery's default, `delay` waited two minutes for frozen nodes."""
+    url = f"redis://{one_node.servers[0]}"
+    with new_app(url, result_backend=f"quorate.celery:Backend+{url}", **settings) as app:
+        assert app.backend.client.get_connection_kwargs().get("socket_timeout") == timeout_s
+
+
 @pytest.mark.long
 def test_taken_task_is_kept_until_it_is_recorded(one_node, key):
     """The worker dropped its only copy at the connection error."""

@@ -22,7 +22,7 @@ _PACKED = (
     "ssl_exclude_verify_flags",
     "ssl_include_verify_flags",
 )
-_Literal = str | bytes | int | float | dict | None
+_LITERALS: tuple[type, ...] = (str, bytes, int, float, dict, type(None))
 
 
 class PoolOptions(dict[str, Any]):
@@ -36,7 +36,7 @@ class PoolOptions(dict[str, Any]):
         options = dict(self)
         own = {name: options.pop(name) for name in _PACKED if name in options}
         # The other values are the state of redis-py's pool, such as locks.
-        plain = {name: value for name, value in options.items() if isinstance(value, _Literal)}
+        plain = {name: value for name, value in options.items() if isinstance(value, _LITERALS)}
         new_pool = partial(redis.ConnectionPool, self._connection_class, **plain, **own)
         return options | {"connection_pool": _PackedOptions(own, new_pool)}
 
