@@ -42,7 +42,7 @@ from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options
 __all__ = ["Backend", "Transport"]
 
 _RECONNECT_TIMEOUT_S = 1.0
-"""The `retry_timeout` of each attempt of kombu to connect again."""
+"""For each attempt of kombu to connect again. On a slower line, set `socket_timeout`."""
 _BACKEND_PREFIX = f"{__name__}:Backend+"
 
 _connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -92,7 +92,9 @@ class _Channel(kombu_redis.Channel):
         """Raises a connection error soon if the outage goes on."""
         options = self._connparams()
         if options["retry_timeout"] is not None:
-            pool = redis.ConnectionPool(**options | {"retry_timeout": _RECONNECT_TIMEOUT_S})
+            options["retry_timeout"] = _RECONNECT_TIMEOUT_S
+            options["socket_timeout"] = self.socket_timeout or _RECONNECT_TIMEOUT_S
+            pool = redis.ConnectionPool(**options)
             try:
                 with suppress(redis.ResponseError):  # a node answers `PING` without a majority
                     self.Client(connection_pool=pool).exists(self.unacked_key)

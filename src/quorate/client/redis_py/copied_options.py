@@ -36,7 +36,7 @@ class PoolOptions(dict[str, Any]):
         options = dict(self)
         own = {name: options.pop(name) for name in _PACKED if name in options}
         # The other values are the state of redis-py's pool, such as locks.
-        plain = {name: value for name, value in options.items() if isinstance(value, _LITERALS)}
+        plain = {name: self[name] for name in options if isinstance(options[name], _LITERALS)}
         new_pool = partial(redis.ConnectionPool, self._connection_class, **plain, **own)
         return options | {"connection_pool": _PackedOptions(own, new_pool)}
 
