@@ -18,6 +18,7 @@ from tests.faults.plants import (
     founding_plants,
     level_plants,
     membership_plants,
+    proxy_plants,
     queue_plants,
     raft_plants,
     replica_plants,
@@ -115,6 +116,10 @@ def simulate_coordination(seed):
 
 def simulate_redis(seed):
     World(RunOptions(seed=seed, seconds=4, tempo=3, redis_clients=True)).run()
+
+
+def simulate_proxy(seed):
+    World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True)).run()
 
 
 def simulate_slices(seed):
@@ -261,6 +266,11 @@ REDIS = {
     client_plants.batch_sent_again_with_new_numbers: TWICE,
     client_plants.unanswered_batch_called_not_executed: "as not executed",
     client_plants.watched_keys_not_sent: "or after WATCH",
+}
+
+PROXY = {
+    proxy_plants.write_sent_again_at_its_timeout: TWICE,
+    proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
 }
 
 NOT_SERIALIZABLE = "came before the next|have replaced"
@@ -454,6 +464,7 @@ def _bugs():
         ("queues", simulate_queues, QUEUES),
         ("coordination", simulate_coordination, COORDINATION),
         ("redis", simulate_redis, REDIS),
+        ("proxy", simulate_proxy, PROXY),
         ("slices", simulate_slices, SLICES),
         ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),

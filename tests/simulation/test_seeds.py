@@ -90,6 +90,14 @@ def test_random_runs_with_scripts_pass(seeds):
         assert counts[f"scripts: {name}"] >= len(seeds), name
 
 
+@batches(range(1, 3), size=10, first=11, last=100)
+def test_random_runs_with_the_proxy_pass(seeds):
+    options = {"seconds": 4, "tempo": 3, "upgrade": False, "proxy": True}
+    counts = run_all(draw_options(seed, **options) for seed in seeds)
+    for name in ("jobs popped", "transactions", "clients that left during a call"):
+        assert counts[f"proxy: {name}"] >= len(seeds), name
+
+
 @batches(range(14, 16), size=10, first=11, last=100)
 def test_random_runs_with_queues_pass(seeds):
     options = {"seconds": 4, "tempo": 3, "upgrade": False, "queues": True}

@@ -112,11 +112,11 @@ class _ProxyServer:
         self._stop_by = asyncio.get_running_loop().time() + wait_s
         self._stopping.set()
 
-    def call_later(self, delay_us: int, action: Callable[[], object]) -> None:
+    def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay_us / 1e6, action)
 
     def drive(
-        self, new_core: Callable[[], CoreT], on_turn: Callable[[], object] | None = None
+        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
     ) -> AsyncDriver[CoreT]:
         driver = AsyncDriver(new_core, self._dialer, self._cluster)
         driver.on_turn = on_turn

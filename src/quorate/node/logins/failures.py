@@ -57,6 +57,14 @@ class FailedLogins:
         is_repeated = _fingerprint(guess) in failures.guesses
         return arrived_at + failures.pause_us if is_repeated else failures.next_at
 
+    def may_check_beside(self, address: str, others: list[tuple[bytes, bytes]], now: int) -> bool:
+        """For the proxy: whether a guess may be checked while others await their results."""
+        failures = self._by_host.get(client_origin(address))
+        if failures is None or now > failures.last_at + FORGOTTEN_AFTER_US:
+            return len(others) < FREE_FAILURES
+        new = [guess for guess in others if _fingerprint(guess) not in failures.guesses]
+        return len(new) < max(1, FREE_FAILURES - failures.count)
+
     def add(self, address: str, guess: tuple[bytes, bytes], now: int) -> None:
         """Counts a failure."""
         host = client_origin(address)

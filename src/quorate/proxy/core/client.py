@@ -446,7 +446,7 @@ class ProxyClient:
             item = pin.core.unread.popleft()
             if isinstance(item, LinkRequest):
                 self._resume(item.replies)
-            elif self._held_pushes or (self._pending is not None and not self.is_blocked):
+            elif self._held_pushes or (self._pending and not self._pending[1].request.is_private):
                 self._held_pushes += item
             else:
                 self._output.append(item)

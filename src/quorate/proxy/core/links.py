@@ -28,10 +28,10 @@ class ProxyHost(Protocol):
 
     def now(self) -> int: ...
 
-    def call_later(self, delay_us: int, action: Callable[[], object]) -> None: ...
+    def call_later(self, delay_us: int, action: Callable[[], None]) -> None: ...
 
     def drive(
-        self, new_core: Callable[[], CoreT], on_turn: Callable[[], object] | None = None
+        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
     ) -> CoreDriver[CoreT]:
         """Returns a driver that parses with `RawParser`."""
 

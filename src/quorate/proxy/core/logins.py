@@ -11,7 +11,7 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import NoRouteError, Words
 from quorate.kv.errors import RefusedError
 from quorate.node.logins.commands import credentials_of_auth, parse_hello
-from quorate.node.logins.failures import FIRST_PAUSE_US, FREE_FAILURES, client_origin
+from quorate.node.logins.failures import FIRST_PAUSE_US, client_origin
 from quorate.proxy.core.client import ProxyClient, Step
 from quorate.proxy.core.pinned import ID_IN_HELLO
 from quorate.wire.resp_reply import OK
@@ -21,9 +21,11 @@ def auth(client: ProxyClient, words: Words) -> Step[bytes]:
     clients, address, guess = client.clients, client.addresses[0], credentials_of_auth(words)
     failed, origin, arrived_at = clients.failed_logins, client_origin(address), clients.host.now()
     while True:
-        pause_us = failed.earliest(address, guess, arrived_at) - clients.host.now()
-        guesses = clients.guesses.get(origin) or Counter()
-        if pause_us <= 0 and (guess in guesses or len(guesses) < FREE_FAILURES):
+        now, guesses = clients.host.now(), clients.guesses.get(origin) or Counter()
+        pause_us = failed.earliest(address, guess, arrived_at) - now
+        if pause_us <= 0 and (
+            guess in guesses or failed.may_check_beside(address, [*guesses], now)
+        ):
             break
         yield max(pause_us, FIRST_PAUSE_US)
     clients.guesses[origin] = guesses

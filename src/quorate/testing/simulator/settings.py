@@ -49,6 +49,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Clients contend for locks, observe elections and follow a change feed."""
     redis_clients: bool = False
     """Two connections of `quorate.Redis` send pipelines and transactions."""
+    proxy: bool = False
+    """Clients of `quorate proxy` write and pop, and leave at any moment."""
     slices: bool = False
     """Commands pause at drawn places, and servers execute them at different speeds."""
     foundings: int = 0
@@ -121,6 +123,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += ["--scripts"] * self.scripts
         words += ["--queues"] * self.queues
         words += ["--coordination"] * self.coordination
+        words += ["--proxy"] * self.proxy
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
         words += [f"--foundings {self.foundings}"] * (self.foundings > 0)

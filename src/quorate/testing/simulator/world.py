@@ -49,6 +49,7 @@ from quorate.testing.simulator.workloads.collections import CollectionWorkload
 from quorate.testing.simulator.workloads.coordination.workload import CoordinationWorkload
 from quorate.testing.simulator.workloads.expiry import ExpiryWorkload, UnixTimeCheck
 from quorate.testing.simulator.workloads.pipelines import PipelineWorkload
+from quorate.testing.simulator.workloads.proxy import ProxyWorkload
 from quorate.testing.simulator.workloads.queues.workload import QueueWorkload
 from quorate.testing.simulator.workloads.scripts import ScriptWorkload
 from quorate.testing.simulator.workloads.serializability import TRANSACTED_KEYS, TransactionWorkload
@@ -189,6 +190,8 @@ class World(RunLoop):
             add(self._features, ScriptWorkload(cluster, dial, options))
         if options.redis_clients:
             add(self._histories, PipelineWorkload(cluster, dial, options, self._appends.history))
+        if options.proxy:
+            add(self._features, ProxyWorkload(cluster, dial, options, self._appends.history))
         if options.queues:
             self._queues = QueueWorkload(cluster, dial, options)
             add(self._features, self._queues)
@@ -433,7 +436,7 @@ def _describe_busy(clients: Iterable[Client]) -> str:
 def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
-        r"(clerk|collections|lua|plain|reader|redis|transactions|visitor)-\d"
+        r"(clerk|collections|lua|plain|proxied|reader|redis|transactions|visitor)-\d"
         r"|((session-)?(producer|subscriber|worker)|cache|consumer|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"

@@ -49,6 +49,7 @@ _MAX_SHRUNK = 3
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")
 @click.option("--queues", is_flag=True, help="Clients block, subscribe, consume streams and cache.")
 @click.option("--coordination", is_flag=True, help="Clients use locks, elections and change feeds.")
+@click.option("--proxy", is_flag=True, help="Clients use `quorate proxy`, and leave at any moment.")
 @click.option(
     "--redis-clients/--no-redis-clients",
     default=True,
@@ -186,8 +187,9 @@ def _print_summary(results: Sequence[RunResult]) -> None:
             click.echo(f"{name:<50} {middle:>9,} {values[0]:>9,} {values[-1]:>9,}")
     _print_coverage("faults", KINDS, [result.faults for result in results])
     happened = [report.happened for report in reports]
-    if events := {name for each in happened for name in each if name.startswith("coordination: ")}:
-        _print_coverage("locks and feeds", sorted(events), happened)
+    for prefix, title in (("coordination: ", "locks and feeds"), ("proxy: ", "the proxy")):
+        if events := {name for each in happened for name in each if name.startswith(prefix)}:
+            _print_coverage(title, sorted(events), happened)
     if IS_COMPILED:
         click.echo("\nrare events are counted in the source only: set QUORATE_COMPILE=0 for that")
         return

@@ -67,7 +67,7 @@ class PipelineWorkload(Workload):
         self.history = history
         route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
         self.links = SimulatedLinks(route, dial=self.dial, timers=self.scheduler, rng=self.rng)
-        self.calls: list[_Batch] = []
+        self.calls: list[PipelinedCall] = []
         self.clients = {f"redis-{n}": _PipeliningClient(self, n) for n in range(_CLIENTS)}
 
     def check(self, node: Node) -> None:
@@ -75,16 +75,16 @@ class PipelineWorkload(Workload):
         values = {key: value_at(node, key) for key in sorted(keys)}
         for call in self.calls:
             try:
-                _check_call(call, values, set())
+                check_pipelined(call, values, set())
             except HistoryError:
                 if call.is_transaction:
                     raise
                 # A replay is slow, so it is only made for a gap whose replies were lost.
                 log, settings = self.cluster.invariants.log, self.cluster.settings.node
-                _check_call(call, values, _refused_for_memory(log, settings))
+                check_pipelined(call, values, _refused_for_memory(log, settings))
 
 
-class _Batch(msgspec.Struct, frozen=True):
+class PipelinedCall(msgspec.Struct, frozen=True):
     """Operations that the program sends together."""
 
     operations: list[RecordedOperation]
@@ -115,7 +115,7 @@ class _PipeliningClient:
         self._writers = 0
         self._writer = self._new_writer()
         self._calls = workload.calls
-        self._call: _Batch | None = None
+        self._call: PipelinedCall | None = None
         self._stopped = False
 
     @property
@@ -130,9 +130,9 @@ class _PipeliningClient:
             key = random_key(self._rng, self._scheduler.now)
             read = self._history.begin_read(self._writer, key, self._scheduler.now)
             commands = [[b"UNWATCH"], [b"WATCH", key], [b"GET", key]]
-            self._execute(_Batch([read]), commands, partial(self._change_watched, read))
+            self._execute(PipelinedCall([read]), commands, partial(self._change_watched, read))
         else:
-            self._send(_Batch(self._draw_operations(), is_transaction=kind == "transaction"))
+            self._send(PipelinedCall(self._draw_operations(), is_transaction=kind == "transaction"))
 
     def stop(self) -> None:
         self._stopped = True
@@ -156,7 +156,7 @@ class _PipeliningClient:
             for _ in range(rng.choice(_LENGTHS))
         ]
 
-    def _send(self, call: _Batch) -> None:
+    def _send(self, call: PipelinedCall) -> None:
         self._calls.append(call)
         commands = [
             [b"APPEND", each.key, each.element]
@@ -175,9 +175,11 @@ class _PipeliningClient:
             self._pause()
             return
         append = self._history.begin_append(self._writer, read.key, self._scheduler.now)
-        self._send(_Batch([append, *self._draw_operations()], is_transaction=True, watched=read))
+        self._send(
+            PipelinedCall([append, *self._draw_operations()], is_transaction=True, watched=read)
+        )
 
-    def _take_replies(self, call: _Batch, replies: list[Any]) -> None:
+    def _take_replies(self, call: PipelinedCall, replies: list[Any]) -> None:
         outcome = "transactions" if call.is_transaction else "pipelines"
         if call.is_transaction:
             replies = replies[-1]
@@ -211,7 +213,7 @@ class _PipeliningClient:
     # ------------------------------------------------------------------ as redis-py's connection
 
     def _execute(
-        self, call: _Batch, commands: list[Words], then: Callable[[list[Any]], None]
+        self, call: PipelinedCall, commands: list[Words], then: Callable[[list[Any]], None]
     ) -> None:
         self._call = call
         if self._rng.random() < self._cancellations:
@@ -220,7 +222,7 @@ class _PipeliningClient:
         self._caller.start(commands, self._scheduler.now, partial(self._end, call, then))
 
     def _end(
-        self, call: _Batch, then: Callable[[list[Any]], None], result: list[Any] | Exception
+        self, call: PipelinedCall, then: Callable[[list[Any]], None], result: list[Any] | Exception
     ) -> None:
         self._call = None
         match result:
@@ -233,12 +235,12 @@ class _PipeliningClient:
             case _:
                 then(result)
 
-    def _cancel(self, call: _Batch) -> None:
+    def _cancel(self, call: PipelinedCall) -> None:
         if call is self._call:
             self._call = None
             self._fail(call, "cancelled")
 
-    def _fail(self, call: _Batch, outcome: str) -> None:
+    def _fail(self, call: PipelinedCall, outcome: str) -> None:
         self._counts[outcome] += 1
         self._caller.leave()
         note = self._history.not_executed if outcome == "not executed" else self._history.unknown
@@ -264,7 +266,7 @@ def _refused_for_memory(log: list[Entry], settings: NodeSettings) -> set[bytes]:
     return refused
 
 
-def _check_call(call: _Batch, values: dict[bytes, bytes], refused: set[bytes]) -> None:
+def check_pipelined(call: PipelinedCall, values: dict[bytes, bytes], refused: set[bytes]) -> None:
     appends = [
         each
         for each in call.appends

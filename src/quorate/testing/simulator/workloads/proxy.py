@@ -1,0 +1,357 @@
+"""`--proxy`: clients that know only the core of `quorate proxy`, and leave at any moment.
+
+Their appends and reads go into the `History` of all clients. This module checks the rest: a
+transaction is whole and respects `WATCH`, no error invites a repetition, no reply is later than the
+timeout, and each job reaches one client or stays in its list. The way to the proxy takes no time,
+so only a loss that the proxy has reported excuses a missing job.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator
+from functools import partial
+from typing import Any, Generic, cast
+
+from quorate.client.core.engine.interface import CoreDriver, DriverCall
+from quorate.client.core.engine.route import KnownCluster
+from quorate.client.core.pipelines.replies import RawParser
+from quorate.client.core.pipelines.requests import Words
+from quorate.kv.reads import read
+from quorate.node.node import Node
+from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.links import CoreT
+from quorate.proxy.core.proxy import RedisProxy
+from quorate.proxy.core.settings import ProxySettings
+from quorate.testing.simulator.checks.history import (
+    History,
+    RecordedAppend,
+    RecordedOperation,
+    RecordedRead,
+    Writer,
+)
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.machines.network import Dial
+from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.testing.simulator.machines.server import SimulatedServer
+from quorate.testing.simulator.settings import RunOptions
+from quorate.testing.simulator.violations import HistoryError
+from quorate.testing.simulator.workloads.appends import random_key
+from quorate.testing.simulator.workloads.base import Script, Workload, value_at
+from quorate.testing.simulator.workloads.client_drivers import (
+    SimulatedDriver,
+    SimulatedLinks,
+    draw_route,
+)
+from quorate.testing.simulator.workloads.pipelines import PipelinedCall, check_pipelined
+from quorate.wire.resp_client import ReplyParser, encode_commands
+
+_CLIENTS = 4
+_PAUSE_US = 100_000
+_TIMEOUTS_US = (0, 0, 30_000, 300_000, 2_800_000)
+_DEPARTURES = (0.0, 0.1, 0.4)
+"""The share of calls during which a client leaves, if they take long enough."""
+_LEAVES_WITHIN_US = (2, 5_000, 50_000, 2_000_000)
+_LENGTHS = (1, 1, 2, 5, 20)
+_JOBS = b"proxy:jobs"
+_POPS = ([b"LPOP", _JOBS], [b"RPOP", _JOBS], [b"BLPOP", _JOBS, b"0.2"], [b"BRPOP", _JOBS, b"1"])
+_REFUSALS = frozenset({"NOTEXECUTED", "UNAVAILABLE", "OOM", "EXECABORT"})
+_UNKNOWN = ErrorReply("UNKNOWN")
+
+_Program = Generator[list[Words], list[Any], None]
+"""Yields a pipeline, and gets its replies; `_UNKNOWN` for those after the connection's end."""
+
+
+class ProxyWorkload(Workload):
+    name = "proxy"
+
+    def __init__(
+        self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, history: History
+    ) -> None:
+        super().__init__(cluster, dial, options)
+        self.history = history
+        route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
+        self.links = SimulatedLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
+        self.timeout_us = self.rng.choice(_TIMEOUTS_US)
+        host = SimulatedProxyHost(self.links, self.scheduler)
+        self.proxy = RedisProxy(host, route, self.rng, ProxySettings(timeout_us=self.timeout_us))
+        self.transactions: list[PipelinedCall] = []
+        self.pushes: dict[bytes, object] = {}
+        """The reply to the push of each job."""
+        self.popped: list[bytes] = []
+        self.clients = {f"proxied-{n}": _ProxiedClient(self, n) for n in range(_CLIENTS)}
+        self._outages = route.cluster.outages
+
+    def wind_down(self, _members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
+        self.proxy.stop()
+        room = self.scripted(_make_room)  # a full cluster would refuse what is put back
+        if not self.proxy.is_idle:
+            room.start()
+        yield lambda: "" if self.proxy.is_idle else "the proxy has not finished its work"
+        room.stop()
+        self.proxy.close()
+        yield lambda: "" if room.is_idle else "maxmemory is being removed"
+
+    def check(self, node: Node) -> None:
+        for call in self.transactions:
+            values = {append.key: value_at(node, append.key) for append in call.appends}
+            check_pipelined(call, values, set())
+        left = cast("list[bytes]", node.state.query(read(b"LRANGE", _JOBS, b"0", b"-1")))
+        found = Counter([*self.popped, *left])
+        for job, times in found.items():
+            if times > 1 or _is_refusal(self.pushes[job]):
+                raise HistoryError(f"job {job!r} is {times} times in the proxy's queue")
+        lost = [job for job, reply in self.pushes.items() if type(reply) is int and not found[job]]
+        if len(lost) > self._outages.lost_elements:
+            raise HistoryError(f"jobs {lost} are lost behind the proxy")
+
+    @property
+    def memory_in_keys(self) -> int:
+        return 1 + len(self.pushes) - len(self.popped)
+
+
+def _make_room(_server: str) -> Script:
+    yield ["CONFIG SET maxmemory 0"]
+
+
+def _is_refusal(reply: object) -> bool:
+    return isinstance(reply, ErrorReply) and reply.code != "UNKNOWN"
+
+
+class _ProxiedClient:
+    """A program with one connection and one pipeline at a time."""
+
+    def __init__(self, workload: ProxyWorkload, number: int) -> None:
+        self._run = workload
+        self._rng = random.Random(f"proxied client {number} of {workload.options.seed}")
+        self._departures = self._rng.choice(_DEPARTURES)
+        self._writer = self._new_writer()
+        self._socket: ProxiedSocket | None = None
+        self._program: _Program | None = None
+        self._commands: list[Words] = []
+        self._replies: list[Any] = []
+        self._heard_at = 0
+        self._stopped = False
+
+    @property
+    def is_idle(self) -> bool:
+        return self._program is None and not self._run.links.late
+
+    def start(self) -> None:
+        if self._stopped:
+            return
+        if self._socket is None or self._socket.is_closed:
+            self._socket = ProxiedSocket(self._run.proxy, self._run.scheduler, self._read)
+            self._program = self._greet()
+        else:
+            kinds = (self._pipeline, self._pipeline, self._transact, self._push, self._pop)
+            self._program = self._rng.choice(kinds)()
+        self._send(next(self._program))
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._run.links.mishaps = 0.0
+
+    def break_connection(self) -> None:
+        self._run.links.break_connections()
+
+    # ------------------------------------------------------------------ the programs
+
+    def _greet(self) -> _Program:
+        yield [[b"HELLO", self._rng.choice((b"2", b"2", b"3"))]]
+
+    def _pipeline(self) -> _Program:
+        operations = self._draw_operations()
+        self._note(operations, (yield list(map(_command_of, operations))))
+
+    def _transact(self) -> _Program:
+        history, watched = self._run.history, None
+        operations: list[RecordedOperation] = []
+        if self._rng.random() < 0.5:
+            key = random_key(self._rng, self._run.now)
+            watched = history.begin_read(self._writer, key, self._run.now)
+            self._note([watched], (yield [[b"WATCH", key], [b"GET", key]])[1:])
+            operations.append(history.begin_append(self._writer, key, self._run.now))
+        operations += self._draw_operations()
+        is_known = watched is not None and watched.value is not None
+        self._run.transactions.append(
+            PipelinedCall(operations, is_transaction=True, watched=watched if is_known else None)
+        )
+        *_, result = yield [[b"MULTI"], *map(_command_of, operations), [b"EXEC"]]
+        self._run.counts["transactions"] += isinstance(result, list)
+        failed = [result or ErrorReply("EXECABORT")] * len(operations)
+        self._note(operations, result if isinstance(result, list) else failed)
+
+    def _push(self) -> _Program:
+        job = b"%d" % self._run.begin_write().number
+        (self._run.pushes[job],) = yield [[b"RPUSH", _JOBS, job]]
+
+    def _pop(self) -> _Program:
+        match (yield [list(self._rng.choice(_POPS))]):
+            case [bytes(job)] | [[_, bytes(job)]]:
+                self._run.popped.append(job)
+                self._run.counts["jobs popped"] += 1
+
+    def _new_writer(self) -> Writer:
+        return Writer(b"proxied-%d" % self._run.begin_write().number, is_ordered=True)
+
+    def _draw_operations(self) -> list[RecordedOperation]:
+        history, rng, now = self._run.history, self._rng, self._run.now
+        begins = (history.begin_append, history.begin_append, history.begin_read)
+        return [
+            rng.choice(begins)(self._writer, random_key(rng, now), now)
+            for _ in range(rng.choice(_LENGTHS))
+        ]
+
+    def _note(self, operations: list[RecordedOperation], replies: list[Any]) -> None:
+        history, now = self._run.history, self._run.now
+        for operation, reply in zip(operations, replies, strict=True):
+            if isinstance(operation, RecordedRead):
+                if not isinstance(reply, ErrorReply):
+                    history.answered(operation, reply or b"", now)
+            elif isinstance(reply, int):
+                history.acknowledged(operation, reply, now)
+            elif _is_refusal(reply):
+                history.not_executed(operation, now)
+            else:
+                history.unknown(operation, now)
+                self._writer = self._new_writer()  # the write may follow later ones
+
+    # ------------------------------------------------------------------ the connection
+
+    def _send(self, commands: list[Words]) -> None:
+        assert self._socket is not None
+        self._commands, self._replies, self._heard_at = commands, [], self._run.now
+        data, rng = encode_commands(commands), self._rng
+        if rng.random() < self._departures:
+            data = data[: rng.choice((None, None, None, rng.randrange(len(data))))]
+            delay_us = rng.randrange(1, rng.choice(_LEAVES_WITHIN_US))
+            self._run.scheduler.after(delay_us, partial(self._leave, self._socket, commands))
+        self._socket.write(data)
+        self._read()
+
+    def _leave(self, socket: "ProxiedSocket", commands: list[Words]) -> None:
+        if commands is self._commands:
+            self._run.counts["clients that left during a call"] += 1
+            self._rng.choice((socket.abort, socket.client.input_ended))()
+
+    def _read(self) -> None:
+        if self._program is None or self._socket is None:
+            return
+        for reply in ReplyParser().receive(self._socket.take()):
+            self._check_reply(self._commands[len(self._replies)], reply)
+            self._replies.append(reply)
+        missing = len(self._commands) - len(self._replies)
+        if missing and not self._socket.is_closed:
+            return
+        try:
+            self._send(self._program.send(self._replies + [_UNKNOWN] * missing))
+        except StopIteration:
+            self._program, self._commands = None, []
+            pause_us = self._rng.randrange(1, _PAUSE_US + self._run.options.extra_pause_us)
+            self._run.scheduler.after(pause_us, self.start)
+
+    def _check_reply(self, command: Words, reply: object) -> None:
+        run = self._run
+        waited_us, self._heard_at = run.now - self._heard_at, run.now
+        if 0 < run.timeout_us < waited_us and command[0] not in {b"HELLO", b"BLPOP", b"BRPOP"}:
+            raise HistoryError(f"the proxy has answered {command} only after {waited_us} µs")
+        if isinstance(reply, ErrorReply):
+            run.counts[f"replies {reply.code}"] += 1
+            is_too_early = run.options.upgrade and reply.code == "ERR"
+            if reply.code not in {"UNKNOWN", *_REFUSALS} and not is_too_early:
+                raise HistoryError(f"the proxy has answered {command} with {reply}")
+
+
+def _command_of(operation: RecordedOperation) -> Words:
+    if isinstance(operation, RecordedAppend):
+        return [b"APPEND", operation.key, operation.element]
+    return [b"GET", operation.key]
+
+
+# ---------------------------------------------------------------------- around the proxy's core
+
+
+class ProxiedSocket:
+    """A connection to a proxy: the client's end, and the proxy's `ClientSocket`."""
+
+    def __init__(
+        self, proxy: RedisProxy, scheduler: Scheduler, on_event: Callable[[], None] = lambda: None
+    ) -> None:
+        self.is_closed = False
+        self.is_read = True
+        """Whether the proxy wants more input."""
+        self._scheduler = scheduler
+        self._on_event = on_event
+        self._output = bytearray()
+        self.client = proxy.accept(self, ("127.0.0.1:1", "127.0.0.1:6379"))
+
+    def write(self, data: bytes) -> None:
+        if not self.is_closed:
+            self.client.receive(data)
+
+    def take(self) -> bytes:
+        data, self._output = bytes(self._output), bytearray()
+        self.client.advance()
+        return data
+
+    def send(self, data: bytes) -> None:
+        self._output += data
+        self._scheduler.after(0, self._on_event)
+
+    def unsent_bytes(self) -> int:
+        return len(self._output)
+
+    def set_reading(self, *, reads: bool) -> None:
+        self.is_read = reads
+
+    def abort(self) -> None:
+        self._scheduler.after(0, self._close)
+
+    finish = abort
+
+    def _close(self) -> None:
+        self.is_closed = True
+        self.client.disconnected()
+        self._on_event()
+
+
+class SimulatedProxyHost:
+    def __init__(self, links: SimulatedLinks, scheduler: Scheduler) -> None:
+        self.warnings: list[str] = []
+        self._links = links
+        self._scheduler = scheduler
+        links.new_parser = RawParser
+
+    def now(self) -> int:
+        return self._scheduler.now
+
+    def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
+        self._scheduler.after(delay_us, action)
+
+    def drive(
+        self, new_core: Callable[[], CoreT], on_turn: Callable[[], None] | None = None
+    ) -> CoreDriver[CoreT]:
+        driver = self._links.drive(new_core())
+        driver.on_turn = on_turn or driver.on_turn
+        return _DeferredDriver(driver, self._scheduler)
+
+    def warn(self, text: str) -> None:
+        self.warnings.append(text)
+
+
+class _DeferredDriver(Generic[CoreT]):
+    """Like the driver for asyncio, it acts only after its caller has returned."""
+
+    def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Scheduler) -> None:
+        self._driver = driver
+        self._soon = partial(scheduler.after, 0)
+
+    def submit(self, call: DriverCall) -> None:
+        self._soon(partial(self._driver.submit, call))
+
+    def abandon(self, call: DriverCall) -> None:
+        call.on_result = None
+        self._soon(partial(self._driver.abandon, call))
+
+    def post(self, action: Callable[[CoreT, int], object]) -> None:
+        self._soon(partial(self._driver.post, action))

@@ -1,0 +1,107 @@
+"""A proxy's core and real nodes, in virtual time."""
+
+import random
+
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Route
+from quorate.proxy.core.proxy import RedisProxy
+from quorate.proxy.core.settings import ProxySettings
+from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.testing.simulator.settings import HEALTHY
+from quorate.testing.simulator.workloads.client_drivers import SimulatedLinks
+from quorate.testing.simulator.workloads.proxy import ProxiedSocket, SimulatedProxyHost
+from quorate.wire.resp_client import ReplyParser
+
+
+class Rig:
+    def __init__(self, size=1, **settings):
+        rng = random.Random(1)
+        self.cluster = cluster = SimulatedCluster(size, rng=rng, settings=HEALTHY)
+        self.scheduler = cluster.scheduler
+        self.restart()
+        route = Route(KnownCluster(tuple(cluster.addresses)), ClusterPin(), follows_leader=True)
+        self.links = SimulatedLinks(route, dial=cluster.dial, timers=self.scheduler, rng=rng)
+        self.links.mishaps = 0
+        self.host = SimulatedProxyHost(self.links, self.scheduler)
+        self.proxy = RedisProxy(self.host, route, rng, ProxySettings(**settings))
+
+    @property
+    def leader(self):
+        return next((each for each in self.cluster.up if each.node.raft.is_leader), None)
+
+    def run(self, seconds):
+        end = self.scheduler.now + round(seconds * 1e6)
+        self.scheduler.at(end, lambda: None)
+        self.scheduler.run_until(end, lambda: None)
+
+    def until(self, condition, step_s=0.001):
+        """Returns how many seconds it took."""
+        began = self.scheduler.now
+        while not condition():
+            assert self.scheduler.now - began < 30e6
+            self.run(step_s)
+        return (self.scheduler.now - began) / 1e6
+
+    def crash(self):
+        for server in self.cluster.up:
+            server.kill(power=False)
+
+    def restart(self):
+        for server in self.cluster.servers.values():
+            if not server.is_up:
+                server.start()
+        self.until(lambda: self.leader, 0.05)
+        self.run(0.2)
+
+    def connect(self):
+        return Proxied(self)
+
+    def metric(self, name):
+        lines = dict(line.rsplit(" ", 1) for line in self.proxy.describe_metrics().splitlines())
+        return int(lines[f"quorate_proxy_{name}"])
+
+
+def inline(script):
+    """Encodes commands that are separated by semicolons."""
+    return script.replace("; ", "\r\n").encode() + b"\r\n"
+
+
+class Proxied(ProxiedSocket):
+    def __init__(self, rig):
+        super().__init__(rig.proxy, rig.scheduler)
+        self.rig = rig
+
+    def begin(self, script):
+        self.write(inline(script))
+
+    def replies(self, count):
+        """An error is its code. There are fewer if the connection ends."""
+        parser, replies = ReplyParser(error=lambda line: line.split()[0].decode()), []
+
+        def has_all():
+            replies.extend(parser.receive(self.take()))
+            return len(replies) >= count or self.is_closed
+
+        self.waited_s = self.rig.until(has_all)
+        return replies
+
+    def call(self, script):
+        self.begin(script)
+        return self.replies(script.count("; ") + 1)
+
+
+class Direct:
+    """Sends bytes to the first node."""
+
+    def __init__(self, rig, data):
+        self.received, self.is_closed, self._data = b"", False, data
+        self._stream = rig.cluster.dial(rig.cluster.addresses[0], self)
+
+    def connected(self):
+        self._stream.send_to_server(self._data)
+
+    def data_received(self, data):
+        self.received += data
+
+    def connection_lost(self):
+        self.is_closed = True

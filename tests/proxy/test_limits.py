@@ -1,0 +1,66 @@
+"""The proxy's memory is bounded."""
+
+import pytest
+from tests.proxy.rig import Rig
+
+from quorate.wire.resp_client import encode_command
+from quorate.wire.resp_limits import MIB
+
+ECHO = encode_command("ECHO", bytes(MIB // 4))
+
+
+def test_client_beyond_the_limit_is_refused():
+    rig = Rig(max_connections=1)
+    first, second = rig.connect(), rig.connect()
+    assert second.take() == b"-ERR max number of clients reached\r\n"
+    assert (first.call("PING"), second.is_closed) == ([b"PONG"], True)
+
+
+def test_client_is_not_read_while_its_commands_wait():
+    rig = Rig()
+    client = rig.connect()
+    client.write(ECHO * 6)
+    assert not client.is_read
+    assert len(client.replies(6)) == 6
+    assert client.is_read
+
+
+@pytest.mark.long
+def test_large_replies_wait_for_their_reader():
+    rig = Rig()
+    client = rig.connect()
+    client.call(f"SETRANGE k {MIB} x")
+    client.begin("; ".join(["GET k"] * 20 + ["DEL k"]))
+    rig.run(5)
+    assert MIB < rig.metric("buffer_bytes") < 6 * MIB
+    assert client.replies(21) == [bytes(MIB) + b"x"] * 20 + [1]
+
+
+@pytest.mark.parametrize(("limit", "is_closed"), [(16 * MIB, False), (4 * MIB, True)])
+def test_pipeline_that_is_read_late_works_within_the_limit(limit, is_closed):
+    rig = Rig(max_buffer_bytes=limit)
+    client, other = rig.connect(), rig.connect()
+    for _ in range(32):
+        rig.until(lambda: client.is_read or client.is_closed)
+        client.write(ECHO)
+        assert rig.metric("buffer_bytes") <= limit
+    assert (len(client.replies(32)) < 32) == client.is_closed == is_closed
+    assert other.call("PING") == [b"PONG"]
+
+
+def test_open_transaction_counts():
+    rig = Rig(max_buffer_bytes=MIB)
+    client = rig.connect()
+    client.call("MULTI")
+    for _ in range(5):
+        client.write(ECHO)
+    assert rig.metric('closed_clients_total{reason="memory"}') == 1
+
+
+def test_request_that_is_too_large_is_refused_in_its_place():
+    client = Rig().connect()
+    client.write(b"INCR n\r\nINCR n\r\n*2\r\n$4\r\nECHO\r\n$%d\r\n" % (65 * MIB))
+    for _ in range(65):
+        client.write(bytes(MIB))
+    client.write(b"\r\nINCR n\r\n")
+    assert client.replies(4) == [1, 2, "ERR", 3]

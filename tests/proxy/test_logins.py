@@ -1,0 +1,52 @@
+"""Each client logs in as itself."""
+
+import pytest
+from tests.proxy.rig import Rig
+
+
+@pytest.fixture
+def rig():
+    rig = Rig()
+    rig.admin, rig.user = rig.connect(), rig.connect()
+    rig.admin.call("AUTH default a; ACL SETUSER default >a; ACL SETUSER u on >p ~u* +@all")
+    assert rig.user.call("AUTH u p; SET u 1") == [b"OK", b"OK"]
+    return rig
+
+
+def test_open_link_admits_no_client_with_an_outdated_password(rig):
+    rig.admin.call("ACL SETUSER u <p >q")
+    replies = rig.connect().call("AUTH u p; GET u; AUTH u q; GET u")
+    assert replies == ["WRONGPASS", "NOAUTH", b"OK", b"1"]
+    assert rig.user.call("GET u") == [b"1"]
+
+
+def test_login_that_is_refused_after_a_failover_closes_its_client(rig):
+    rig.admin.call("ACL SETUSER u <p >q")
+    rig.user.begin("INCR u; KEYS *")
+    rig.run(0.000_001)
+    rig.links.break_connections()
+    assert rig.user.replies(2) == ["UNKNOWN"]
+
+
+def test_clients_of_a_deleted_user_are_closed(rig):
+    rig.admin.call("ACL DELUSER u")
+    assert rig.user.is_closed
+
+
+def test_user_that_is_made_again_can_write(rig):
+    rig.admin.call("ACL DELUSER u; ACL SETUSER u on >p ~u* +@all")
+    assert rig.connect().call("AUTH u p; INCR u") == [b"OK", 2]
+
+
+def test_transaction_without_a_permission_executes_nothing(rig):
+    assert rig.user.call("MULTI; INCR u; INCR v; EXEC; GET u")[3:] == ["EXECABORT", b"1"]
+
+
+def test_failed_logins_are_delayed_but_clients_with_a_login_are_not(rig):
+    for number in range(40):
+        rig.connect().begin(f"AUTH u wrong{number}")
+    rig.run(2)
+    assert 5 <= rig.metric('errors_total{code="WRONGPASS"}') < 20
+    assert rig.user.call("INCR u") == [2]
+    assert rig.user.waited_s < 0.1
+    assert "wrong" not in "".join(rig.host.warnings)

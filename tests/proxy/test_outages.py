@@ -1,0 +1,125 @@
+"""Nodes fail, and clients time out or leave."""
+
+import pytest
+from tests.proxy.rig import Rig
+
+
+def crash_before_reply(rig, client, script):
+    """Crashes the only node when it has executed a write, and loses the reply."""
+    state = rig.leader.node.state
+    applied = state.last_applied
+    client.begin(script)
+    rig.until(lambda: state.last_applied > applied, 0.000_01)
+    rig.links.mishaps = 1
+    rig.crash()
+    rig.run(0.01)
+    rig.links.mishaps = 0
+
+
+def test_writes_are_merged_and_executed_once_through_a_failover():
+    rig = Rig(3)
+    clients = [rig.connect() for _ in range(30)]
+    for client in clients:
+        client.begin("SELECT 2; INCR n; MULTI; INCR n; EXEC")
+    rig.until(lambda: rig.metric("commands_total") > 30, 0.000_1)
+    rig.leader.kill(power=False)
+    replies = [client.replies(5) for client in clients]
+    assert sorted(n for each in replies for n in (each[1], *each[4])) == list(range(1, 61))
+    assert rig.leader.node.raft.commit_index < 25
+
+
+def test_whole_pipeline_gets_honest_errors_before_the_client_would_repeat_it():
+    rig = Rig()
+    client = rig.connect()
+    client.call("UNWATCH; SET n 0")
+    crash_before_reply(rig, client, "INCR n; KEYS *; INCR n; MULTI; INCR n; EXEC; WATCH n")
+    errors = [each for each in client.replies(7) if isinstance(each, str)]
+    assert errors == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED", "NOTEXECUTED", "UNAVAILABLE"]
+    assert 2.7 < client.waited_s < 3
+    rig.restart()
+    assert client.call("MULTI; INCR n; EXEC; GET n")[2:] == ["EXECABORT", b"1"]
+    assert rig.metric('errors_total{code="UNKNOWN"}') == 1
+
+
+def test_library_without_a_timeout_waits_for_the_end_of_an_outage():
+    rig = Rig()
+    client = rig.connect()
+    client.call("CLIENT SETINFO LIB-NAME ioredis; SET n 0")
+    crash_before_reply(rig, client, "INCR n")
+    rig.run(20)
+    rig.restart()
+    assert client.replies(1) == [1]
+
+
+@pytest.mark.parametrize("pop", ["LPOP l", "BLPOP l 1"])
+@pytest.mark.parametrize("leaves_after_s", [0, 1, 5])
+def test_pop_without_a_client_is_put_back_before_the_proxy_stops(pop, leaves_after_s):
+    rig = Rig()
+    client = rig.connect()
+    client.call("RPUSH l a b")
+    crash_before_reply(rig, client, pop)
+    rig.run(leaves_after_s)
+    client.abort()
+    rig.run(0.1)
+    rig.proxy.stop()
+    assert not rig.proxy.is_idle
+    rig.restart()
+    rig.until(lambda: rig.proxy.is_idle)
+    assert rig.connect().call("LRANGE l 0 -1") == [[b"a", b"b"]]
+
+
+def test_writes_of_a_client_that_closes_without_reading_are_executed():
+    rig = Rig()
+    client = rig.connect()
+    client.begin("INCR n; KEYS *; INCR n; BLPOP l 0; INCR n")
+    client.abort()
+    rig.until(lambda: rig.proxy.is_idle)
+    assert rig.connect().call("GET n") == [b"2"]
+
+
+def test_unsent_write_of_a_client_that_has_timed_out_is_dropped():
+    rig = Rig()
+    rig.crash()
+    client = rig.connect()
+    client.begin("INCR n")
+    rig.run(1)
+    client.abort()
+    rig.restart()
+    assert rig.connect().call("INCR n") == [1]
+    assert rig.metric("abandoned_writes_total") == 1
+
+
+@pytest.mark.parametrize("command", ["SUBSCRIBE c", "MONITOR"])
+def test_pinned_link_ends_with_its_node(command):
+    rig = Rig(3)
+    client = rig.connect()
+    client.call(command)
+    rig.connect().call("PUBLISH c seen; GET seen")
+    rig.run(1.5)
+    assert b"seen" in client.take()
+    rig.leader.kill(power=False)
+    assert rig.until(lambda: client.is_closed) < 1
+
+
+def test_node_without_a_majority_is_a_master_that_is_not_ready_and_keeps_no_subscriber():
+    rig = Rig(2)
+    subscriber, problems = rig.connect(), []
+    subscriber.call("SUBSCRIBE c")
+    next(each for each in rig.cluster.up if each is not rig.leader).kill(power=False)
+    rig.proxy.check_cluster(problems.append)
+    rig.until(lambda: subscriber.is_closed and problems, 0.1)
+    assert "no node has served" in problems[0]
+    role, hello, info = rig.connect().call("ROLE; HELLO 3; INFO replication")
+    assert role[0] == hello[b"role"] == b"master"
+    assert b"\nrole:master\r\nconnected" in info
+
+
+def test_stop_answers_what_has_arrived():
+    rig = Rig()
+    busy, blocked = rig.connect(), rig.connect()
+    blocked.begin("BLPOP l 0")
+    busy.begin("INCR n; KEYS *; INCR n")
+    rig.proxy.stop()
+    busy.begin("INCR n")
+    assert (busy.replies(4), blocked.replies(1)) == ([1, [b"n"], 2], [])
+    assert rig.proxy.is_idle
