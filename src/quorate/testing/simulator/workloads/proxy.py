@@ -123,7 +123,10 @@ class _ProxiedClient:
     def __init__(self, workload: ProxyWorkload, number: int) -> None:
         self._run = workload
         self._rng = random.Random(f"proxied client {number} of {workload.options.seed}")
-        self._departures = self._rng.choice(_DEPARTURES)
+        is_worker = number % 2
+        self._departures = max(_DEPARTURES) if is_worker else self._rng.choice(_DEPARTURES)
+        self._pause_us = (_PAUSE_US + workload.options.extra_pause_us) // (4 if is_worker else 1)
+        self._kinds = (self._push, self._pop) if is_worker else (self._pipeline, self._transact)
         self._writer = self._new_writer()
         self._socket: ProxiedSocket | None = None
         self._program: _Program | None = None
@@ -143,8 +146,7 @@ class _ProxiedClient:
             self._socket = ProxiedSocket(self._run.proxy, self._run.scheduler, self._read)
             self._program = self._greet()
         else:
-            kinds = (self._pipeline, self._pipeline, self._transact, self._push, self._pop)
-            self._program = self._rng.choice(kinds)()
+            self._program = self._rng.choice(self._kinds)()
         self._send(next(self._program))
 
     def stop(self) -> None:
@@ -247,8 +249,7 @@ class _ProxiedClient:
             self._send(self._program.send(self._replies + [_UNKNOWN] * missing))
         except StopIteration:
             self._program, self._commands = None, []
-            pause_us = self._rng.randrange(1, _PAUSE_US + self._run.options.extra_pause_us)
-            self._run.scheduler.after(pause_us, self.start)
+            self._run.scheduler.after(self._rng.randrange(1, self._pause_us), self.start)
 
     def _check_reply(self, command: Words, reply: object) -> None:
         run = self._run
