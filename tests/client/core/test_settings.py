@@ -1,9 +1,12 @@
+import copy
 import math
 import random
 
 import msgspec
 import pytest
 
+from quorate.client.clerk.base import route_to
+from quorate.client.connection.access import Access
 from quorate.client.core.backoff import Backoff
 from quorate.client.core.settings import ClerkSettings
 
@@ -49,3 +52,12 @@ def test_backoff_reset():
         backoff.next_us()
     backoff.reset()
     assert backoff.next_us() <= 10
+
+
+def test_reply_timeout_that_is_set_holds_even_if_it_equals_the_default():
+    def races(settings):
+        return route_to(("db1:7001",), Access(), settings)[0].races
+
+    assert races(ClerkSettings())
+    assert races(copy.deepcopy(ClerkSettings(window=8)))
+    assert not races(ClerkSettings(reply_timeout_us=5_000_000))

@@ -6,6 +6,13 @@ _MOST = 2 * 10**12
 """Stands for larger numbers and for infinity: 23 days, nearly the longest timeout of `poll`."""
 
 
+class DefaultNumber(int):
+    """A setting that the program has not set, as opposed to the same number from the program."""
+
+
+_REPLY_TIMEOUT_US = DefaultNumber(5_000_000)
+
+
 class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Limits and timeouts of a `Clerk` or `AsyncClerk`. The defaults suit almost every program.
 
@@ -21,9 +28,8 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
         connect_timeout_us: the timeout for connecting, and again for the node's first answer.
         reply_timeout_us: how long a connection may be silent in both directions while a
             reply is due. Then the Clerk tries another node. It is longer than the 3 s after which
-            a node itself times a request out, so that the node's answer still arrives. With
-            the default, a node that is frozen or cut off is left within a second; any other value
-            turns that off.
+            a node itself times a request out, so that the node's answer still arrives. Unless
+            it is set, a node that is frozen or cut off is left within a second.
         rested_timeout_us: replaces `reply_timeout_us` on a connection that was idle for at least
             this long, until bytes move again. A firewall may have dropped it in the meantime.
         attempt_delay_us: how long to wait for a node's answer before trying the next one as well.
@@ -42,7 +48,7 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_in_flight: int = 2048
     max_calls: int = 16_384
     connect_timeout_us: int = 2_000_000
-    reply_timeout_us: int = 5_000_000
+    reply_timeout_us: int = _REPLY_TIMEOUT_US
     rested_timeout_us: int = 1_000_000
     attempt_delay_us: int = 250_000
     leader_delay_us: int = 100_000
@@ -56,7 +62,9 @@ class ClerkSettings(msgspec.Struct, frozen=True, kw_only=True):
         for name in ClerkSettings.__struct_fields__:
             if name == "learns_servers":
                 msgspec.structs.force_setattr(self, name, bool(self.learns_servers))
-            elif (number := getattr(self, name)) >= 1:
+            elif isinstance(number := getattr(self, name), DefaultNumber):
+                continue
+            elif number >= 1:
                 msgspec.structs.force_setattr(self, name, int(min(number, _MOST)))
             else:
                 raise ValueError(f"{name} must be at least 1; got {number}")
