@@ -195,3 +195,23 @@ async def test_hooks_of_redis_py_prepare_each_connection(one_node, make):  # noq
     for options in ({"credential_provider": provider}, {"redis_connect_func": hook}):
         client = make(host=one_node.servers, decode_responses=True, **options)
         assert await done(client.acl_whoami()) == "provided"
+
+
+@pytest.mark.long
+def test_signal_handler_may_release_a_lock_anywhere_in_the_use_of_another(one_node, key):
+    def interrupt(_frame, event, _argument):
+        if event == "c_return" and next(steps) == place:  # where Python runs handlers
+            other.release()
+
+    with quorate.Clerk(one_node.servers) as clerk:
+        for place in itertools.count():  # noqa: B007 - `interrupt` reads it
+            other, steps = clerk.lock(f"{key} other").acquire(), itertools.count()
+            lock = clerk.lock(key)
+            sys.setprofile(interrupt)
+            try:
+                lock.acquire().release()
+            finally:
+                sys.setprofile(None)
+            if other.is_held:
+                break
+    assert place > 10

@@ -2,12 +2,13 @@
 
 import contextlib
 import socket
-import threading
 import weakref
 
 
 class Doorbell:
-    """Any thread may use it, also after `close`.
+    """Any thread may use it, also after `close`. Look for work after `clear`, not before.
+
+    It has no lock: a signal handler may interrupt `ring`, and wait for the thread that clears.
 
     Attributes:
         socket: readable from `ring` until `clear`.
@@ -18,19 +19,23 @@ class Doorbell:
         self.socket.setblocking(False)
         self._finalizer = weakref.finalize(self, _close, self.socket, self._button)
         self._finalizer.atexit = False
-        self._lock = threading.RLock()  # a finalizer may ring while its thread holds the lock
-        self._is_ringing = False
+        self._round = object()  # each `clear` begins another
+        self._rung_in: object = None
 
     def ring(self) -> None:
-        with self._lock, contextlib.suppress(OSError):  # it is closed
-            if not self._is_ringing:
+        if (present := self._round) is not self._rung_in:
+            with contextlib.suppress(OSError):  # it is closed
                 self._button.send(b"!")
-                self._is_ringing = True
+                self._rung_in = present
 
     def clear(self) -> None:
-        with self._lock, contextlib.suppress(OSError):
-            self._is_ringing = False
-            self.socket.recv(16)  # in any case: Ctrl-C may have interrupted `ring`
+        next_round = object()
+        try:
+            self.socket.recv(256)  # several threads may have rung at once
+        except OSError:
+            pass
+        finally:  # also after Ctrl-C
+            self._round = next_round
 
     def close(self) -> None:
         self._finalizer.detach()

@@ -2,6 +2,9 @@
 
 The keeper reports its events from another thread or from the event loop. Whether the lock is held
 is decided here by the clock, because the keeper may not have run. A forked process holds nothing.
+
+There is no mutex, because a signal handler may wait for the keeper wherever its thread has stopped.
+Each change is one operation of a container.
 """
 
 import asyncio
@@ -10,6 +13,7 @@ import inspect
 import math
 import os
 import threading
+from collections import deque
 from collections.abc import Callable
 
 from quorate.client.clerk.locks.keepers import AsyncKeeper, KeeperThread, lease_time_us
@@ -44,12 +48,11 @@ class BaseHeldLock:
         self._contender = Contender(terms)
         self._forget = forget
         self._process = os.getpid()
-        self._mutex = threading.RLock()  # a signal handler may ask whether the lock is held
-        self._callbacks: list[Callable[[], object]] = []
+        self._callbacks: deque[Callable[[], object]] = deque()
         self._is_decided = False  # `acquire` has its outcome
-        self._is_released = False  # by the program
+        self._releases: list[object] = []  # by the program; the first counts
         self._is_ended = False  # the keeper has sent its last event
-        self._loss: str | None = None
+        self._stops: list[tuple[str | None]] = []  # a loss, or None for a release; the first counts
         self._error: ClerkError | None = None  # of `acquire` or `release`
 
     @property
@@ -88,11 +91,9 @@ class BaseHeldLock:
         """
         if not _is_plain_function(callback):
             raise TypeError("callback must be a plain function; a task can await `wait_lost`")
-        with self._mutex:
-            if self._loss is None:
-                self._callbacks.append(callback)
-                return
-        self._call_back(callback)
+        self._callbacks.append(callback)
+        if self._loss is not None:
+            self._call_all_back()
 
     def __repr__(self) -> str:
         state = "held" if self.is_held else "not held"
@@ -114,7 +115,15 @@ class BaseHeldLock:
 
     @property
     def _has_stopped_holding(self) -> bool:
-        return self._is_released or self._loss is not None
+        return bool(self._stops)
+
+    @property
+    def _is_released(self) -> bool:
+        return (None,) in self._stops
+
+    @property
+    def _loss(self) -> str | None:
+        return self._stops[0][0] if self._stops else None
 
     def _wake_waiters(self) -> None:
         """Makes the calls that wait on this object look at its state again."""
@@ -141,16 +150,18 @@ class BaseHeldLock:
         self._wake_waiters()
 
     def _note_loss(self, reason: str) -> None:
-        with self._mutex:
-            if self._has_stopped_holding:
-                return
-            self._loss = reason
-            callbacks, self._callbacks = self._callbacks, []
+        self._stops.append(stop := (reason,))
+        if self._stops[0] is not stop:
+            return
         self._wake_waiters()
-        for callback in callbacks:
-            self._call_back(callback)
+        self._call_all_back()
         if reason != CLOSED:
             log.warning("%s", self._contender.lost_error(reason))
+
+    def _call_all_back(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                self._call_back(self._callbacks.popleft())
 
     def _begin_release(self) -> bool:
         """Marks the lock as released; returns whether it was held until now."""
@@ -158,10 +169,10 @@ class BaseHeldLock:
         if self._is_inherited:
             raise RuntimeError(f"{terms} belongs to the process that acquired it")
         was_held = self.is_held
-        with self._mutex:
-            if self._is_released:
-                raise RuntimeError(f"{terms} was released already; a `with` block releases it too")
-            self._is_released = True
+        self._releases.append(release := object())
+        self._stops.append((None,))
+        if self._releases[0] is not release:
+            raise RuntimeError(f"{terms} was released already; a `with` block releases it too")
         self._forget()
         self._wake_waiters()
         return was_held
@@ -185,7 +196,7 @@ class HeldLock(BaseHeldLock):
     def __init__(self, terms: LockTerms, keeper: KeeperThread, forget: Callable[[], None]) -> None:
         super().__init__(terms, forget)
         self._keeper = keeper
-        self._changed = threading.Condition(self._mutex)
+        self._gates: set[threading.Lock] = set()  # one for each waiting call
 
     def release(self) -> None:
         """Gives the lock to the next contender. Waits for the cluster's answer for at most 5 s.
@@ -218,12 +229,18 @@ class HeldLock(BaseHeldLock):
             raise self._error
 
     def _wait_until(self, condition: Callable[[], bool], timeout: float | None = None) -> None:
-        with self._changed:
-            self._changed.wait_for(condition, timeout)
+        deadline, gate = deadline_after(timeout, monotonic_us()), threading.Lock()
+        try:
+            self._gates.add(gate)
+            while not condition() and (left := seconds_until(deadline, monotonic_us())) != 0:
+                gate.acquire(timeout=left or -1)
+        finally:
+            self._gates.discard(gate)
 
     def _wake_waiters(self) -> None:
-        with self._changed:
-            self._changed.notify_all()
+        for gate in self._gates.copy():
+            with contextlib.suppress(RuntimeError):  # it is open already
+                gate.release()
 
     def _call_back(self, callback: Callable[[], object]) -> None:
         try:
