@@ -64,3 +64,12 @@ def test_request_that_is_too_large_is_refused_in_its_place():
         client.write(bytes(MIB))
     client.write(b"\r\nINCR n\r\n")
     assert client.replies(4) == [1, 2, "ERR", 3]
+
+
+@pytest.mark.long
+def test_batch_whose_replies_outgrow_the_limit_is_given_up():
+    rig = Rig(max_buffer_bytes=8 * MIB)
+    client = rig.connect()
+    client.call(f"SETRANGE k {5 * MIB} x; RPUSH l a")
+    assert client.call("LPOP l" + "; GET k; INCR n" * 6) == ["UNKNOWN"] * 13
+    rig.until(lambda: client.call("LLEN l") == [1])

@@ -394,6 +394,7 @@ class ProxyClient:
         elif request.slice_at is not None and not self._takes_input:
             self.end()
         else:
+            request.reply_room = request.reply_room or self.clients.settings.max_buffer_bytes
             self._pending = link, DriverCall(request, self.deadline, self._resume)
             link.submit(self._pending[1])
 

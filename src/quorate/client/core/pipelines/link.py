@@ -47,7 +47,7 @@ from quorate.client.core.pipelines.requests import (
     Repeat,
 )
 from quorate.client.core.pipelines.runs import BatchRoom, flatten_commands
-from quorate.client.core.pops import undo_of
+from quorate.client.core.pops import POPS, undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.replies import ErrorReply
 
@@ -436,7 +436,21 @@ class CommandLink(RoutedCore):
         batch.seq += len(replies) - 1
         # The node may have submitted the batch twice, and the copy may get further.
         batch.is_in_flight, batch.is_in_doubt = False, True
-        self._review(batch)
+        self._limit_replies(batch.requests[0])
+        if batch in self._batches:
+            self._review(batch)
+
+    def _limit_replies(self, request: LinkRequest) -> None:
+        """Keeps a write that is answered in parts within its `reply_room`, except for its pops."""
+        if request.reply_room is None:
+            return
+        if request.ticket is not None:
+            if sum(len(reply.data) for reply in request.replies) < request.reply_room:
+                return
+            self._leave(request, OutcomeUnknownError(f"{UNKNOWN} (its replies are too large)"))
+        for position, command in enumerate(request.commands[: len(request.replies)]):
+            if command[0].upper() not in POPS:
+                request.replies[position] = None
 
     def _batch_of(self, request: LinkRequest) -> _MergedBatch | None:
         if request in self._unbatched:

@@ -51,7 +51,8 @@ class LinkRequest(msgspec.Struct, eq=False):
     """It ends at the first failure of a node after this time."""
     is_cancelled: bool = False
     reply_room: int | None = None
-    """For reads with `RawParser`: it ends with fewer replies once they have this many bytes."""
+    """With `RawParser`: once its replies have this many bytes, reads end with fewer replies, and
+    writes with an unknown outcome."""
 
     # The link keeps the rest.
     ticket: Ticket | None = None
