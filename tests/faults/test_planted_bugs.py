@@ -54,6 +54,7 @@ LONG = {
     "slices/read_enters_an_open_entry",
     "lag/progress_excuses_any_lag",
     "redis/batch_sent_again_with_new_numbers",
+    "proxy/write_sent_again_at_its_timeout",
 }
 """These run in `make test-long`: they take longer, or other checks find them.
 
