@@ -64,6 +64,21 @@ def test_clients_work_under_gevent(one_node, key):
     assert (result.stdout, result.stderr) == ("b'job' b'message'\n", "")
 
 
+WITHOUT_POLL = """
+import select; del select.poll  # as eventlet does
+import sys, quorate
+server, key = sys.argv[1:]
+with quorate.Redis(server) as store:
+    print(store.append(key, "x" * 900_000), store.delete(key), store.blpop(key, 0.01))
+"""
+
+
+@pytest.mark.long
+def test_blocking_driver_works_without_poll(one_node, key):
+    result = python(WITHOUT_POLL, one_node.servers[0], key)
+    assert (result.stdout, result.stderr) == ("900000 1 None\n", "")
+
+
 def test_signal_handler_may_call_inside_a_call(one_node, key):
     handled = threading.Event()
 

@@ -1,4 +1,4 @@
-"""The driver for threads. It waits only in `selectors` and `threading`, which gevent patches.
+"""The driver for threads. It waits only in `select` and `threading`, which gevent patches.
 
 A caller sends its request itself. Of the threads that wait, one is the *reader*: it polls the
 sockets and takes the turns for all, and wakes another when it leaves. Nothing runs between calls,
@@ -13,7 +13,7 @@ import _thread
 import atexit
 import contextlib
 import os
-import selectors
+import select
 import sys
 import threading
 from collections.abc import Callable, Iterable
@@ -41,11 +41,21 @@ MAX_SLEEP_US = 1_000_000
 """After this long, a waiting thread takes a turn itself: a signal handler may stall the reader."""
 EXIT_PATIENCE_US = 2_000_000
 """How long an exiting process waits for a link that puts elements back."""
-_BELL = 0  # in place of a connection's number
 
 
 class _ForkedError(RuntimeError):
     """Ends a wait that a fork has copied: unlike a thread, a greenlet goes on in the child."""
+
+
+class _SelectPoll(dict[int, int]):
+    """Stands in for `select.poll`, which eventlet removes."""
+
+    register = dict.__setitem__
+
+    def poll(self, milliseconds: float) -> list[tuple[int, int]]:
+        congested = [each for each, events in self.items() if events & select.POLLOUT]
+        readable, writable, _ = select.select(list(self), congested, [], milliseconds / 1000)
+        return [(each, self[each]) for each in {*readable, *writable}]
 
 
 class BlockingDriver(SocketDriver[CoreT]):
@@ -59,7 +69,8 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._reader: int | None = None
         self._sleepers: dict[int, threading.Lock] = {}  # the others, each blocked at its lock
         self._conditions: dict[int, Callable[[], object]] = {}  # of sleepers without a call
-        self._selector: selectors.BaseSelector | None = None  # None after a change of the sockets
+        self._poll: Any = None  # None after a change of the sockets
+        self._polled: dict[int, int] = {}  # the connections' numbers, by file descriptor
         self._bell: Doorbell | None = None  # ends the reader's poll
         self._discarded: list[BlockingConnection] = []  # they stay open while they are polled
         self._has_background_thread = False
@@ -136,9 +147,9 @@ class BlockingDriver(SocketDriver[CoreT]):
                 self._leave(me)
                 raise
 
-    def _take_turns(self, me: int, goal: Any, deadline: int) -> None:  # noqa: PLR0912 - each call runs it
+    def _take_turns(self, me: int, goal: Any, deadline: int) -> None:  # noqa: C901, PLR0912 - each call runs it
         is_unsent = is_call = type(goal) is DriverCall
-        ready: Iterable[int] = ()
+        ready: list[int] = []
         while True:
             with self.lock:
                 if self._stage:
@@ -146,32 +157,40 @@ class BlockingDriver(SocketDriver[CoreT]):
                 if is_unsent:
                     is_unsent = False
                     self._posted.append(goal)
-                    if self._reader is None and goal.request.is_write:
-                        ready = list(self._connections)  # on a lost one, it would be in doubt
+                    if self._reader is None and goal.request.is_write and self._may_have_input():
+                        ready += self._connections  # on a lost one, it would be in doubt
                 elif self._reader == me:
                     self._reader = None
                 now = self._take_turn(ready)
                 if (goal.outcome if is_call else goal()) or now >= deadline:
                     return
-                until = min(deadline, now + MAX_SLEEP_US)
                 if is_reader := self._reader is None:
                     self._reader, self._wake_at = me, self._core.deadline() or NEVER
-                    until = min(until, self._wake_at)
-                    blocker: Any = self._selector or self._new_selector()
+                    wait_us = min(deadline, now + MAX_SLEEP_US, self._wake_at) - now
+                    blocker = self._poll or self._new_poll()
                 else:
-                    blocker = self._new_gate(me, goal)
+                    wait_us, blocker = min(deadline - now, MAX_SLEEP_US), self._new_gate(me, goal)
             if self._cluster.outages.notices:
                 log_outages(self._cluster.outages)
-            seconds = (until - now) / 1e6
+            ready, events = [], []
             if is_reader:
-                ready = self._poll(blocker, seconds)
-            else:
-                ready = () if blocker.acquire(timeout=seconds) else list(self._connections)
+                events = blocker.poll(0 if self._posted or wait_us < 0 else wait_us / 1000)
+            elif not blocker.acquire(timeout=wait_us / 1e6):
+                ready += self._connections
             # A greenlet outlives a fork.
             if self._process != os.getpid() or me not in self._threads:
                 raise _ForkedError("this call belongs to the parent process")
+            for descriptor, _ in events:
+                if descriptor in self._polled:
+                    ready.append(self._polled[descriptor])
+                elif self._bell is not None:
+                    self._bell.clear()
             if is_call and goal.outcome is not None:
                 return
+
+    def _may_have_input(self) -> bool:
+        """Costs less than a read that finds nothing. gevent's `poll` would switch greenlets."""
+        return type(self._poll).__module__ != "select" or bool(self._poll.poll(0))
 
     def _new_gate(self, me: int, goal: DriverCall | Callable[[], object]) -> "threading.Lock":
         """Returns a lock that is released when the goal is reached, or a reader is needed."""
@@ -184,29 +203,22 @@ class BlockingDriver(SocketDriver[CoreT]):
             self._conditions[me] = goal
         return gate
 
-    def _poll(self, selector: selectors.BaseSelector, seconds: float) -> list[int]:
-        ready = []
-        for key, _ in selector.select(0 if self._posted else seconds):
-            if key.data != _BELL:
-                ready.append(key.data)
-            elif self._bell is not None and self._process == os.getpid():  # else it is the parent's
-                self._bell.clear()
-        return ready
-
-    def _new_selector(self) -> selectors.BaseSelector:
-        # Not epoll, whose registrations a forked child would share. eventlet removes `poll`.
-        selector = self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
+    def _new_poll(self) -> Any:
+        # Not epoll, whose registrations a forked child would share.
+        poll = self._poll = getattr(select, "poll", _SelectPoll)()
         try:
-            for number, connection in list(self._connections.items()):
-                room = selectors.EVENT_WRITE if number in self._congested else 0
-                selector.register(connection.fileno(), selectors.EVENT_READ | room, number)
+            connections = list(self._connections.items())
+            self._polled = {each.fileno(): number for number, each in connections}
+            for descriptor, number in self._polled.items():
+                room = select.POLLOUT if number in self._congested else 0
+                poll.register(descriptor, select.POLLIN | room)
             self._bell = self._bell or Doorbell()
-            selector.register(self._bell.socket.fileno(), selectors.EVENT_READ, _BELL)
+            poll.register(self._bell.socket.fileno(), select.POLLIN)
         except BaseException as error:
-            self._selector = None
+            self._poll = None
             if not isinstance(error, OSError) or error.errno is None:  # not too many open files
                 raise
-        return selector
+        return poll
 
     def _wake_sleeper(self, thread: int) -> None:
         if (gate := self._sleepers.pop(thread, None)) is not None:
@@ -232,7 +244,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         while self._discarded:
             self._discarded.pop().abort()
         if not self._connections and (bell := self._bell) is not None:
-            self._bell = self._selector = None
+            self._bell = self._poll = None
             bell.close()
         if self._core.is_putting_back and not self._has_background_thread:
             self._has_background_thread = _start_thread(self._put_back)
@@ -279,7 +291,7 @@ class BlockingDriver(SocketDriver[CoreT]):
             wake_at, calls = self._wake_at, len(self._calls) + len(self._posted)
             now = self._turn(ready)
             has_news = ready or self._wake_at != wake_at or len(self._calls) != calls
-            if has_news or self._selector is None or (self._core.deadline() or NEVER) < wake_at:
+            if has_news or self._poll is None or (self._core.deadline() or NEVER) < wake_at:
                 self._ring()
         if self._conditions:
             for thread, is_done in list(self._conditions.items()):
@@ -306,10 +318,10 @@ class BlockingDriver(SocketDriver[CoreT]):
             dial()
 
     def _watch(self, _number: int, _connection: BlockingConnection) -> None:
-        self._selector = None
+        self._poll = None
 
     def _discard(self, connection: BlockingConnection) -> None:
-        self._selector = None
+        self._poll = None
         self._discarded.append(connection)
 
 
