@@ -6,7 +6,7 @@ import redis.asyncio
 
 from quorate.client.redis_py.async_connection import AsyncOnceConnection
 from quorate.client.redis_py.coordination import AsyncCoordination, take_clerk
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url, with_library
 
 
 class ConnectionPool(OncePool, redis.asyncio.ConnectionPool):
@@ -28,7 +28,7 @@ class Redis(redis.asyncio.Redis, AsyncCoordination):  # type: ignore[misc]  # re
     """`redis.asyncio.Redis` for a Quorate cluster; see `quorate.Redis`."""
 
     def __init__(self, *, retry_timeout: float | None = RETRY_TIMEOUT_S, **options: Any) -> None:
-        super().__init__(**options)
+        super().__init__(**with_library(options))
         adopt(self.connection_pool, AsyncOnceConnection, retry_timeout)
         if type(self.connection_pool) is redis.asyncio.ConnectionPool:
             self.connection_pool.__class__ = ConnectionPool  # for `isinstance`

@@ -6,7 +6,9 @@ import redis
 
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.coordination import Coordination, take_clerk
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url
+from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url, with_library
+
+_USUAL_ARGUMENTS = 4  # host, port, db and password; a later one may name the library
 
 
 class ConnectionPool(OncePool, redis.ConnectionPool):
@@ -40,6 +42,8 @@ class Redis(redis.Redis, Coordination):
         self._retry_timeout = retry_timeout
         # redis-py sets this itself from 5.0.1 on.
         self.auto_close_connection_pool = options.get("connection_pool") is None
+        if len(arguments) <= _USUAL_ARGUMENTS:
+            options = with_library(options)
         super().__init__(*arguments, **options)
 
     def __setattr__(self, name: str, value: Any) -> None:

@@ -4,10 +4,11 @@ import random
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Generic
 
 import redis
+from redis._parsers.encoders import Encoder
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
@@ -27,7 +28,7 @@ from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.notices import log
 from quorate.client.redis_py.dialer import RedisPyDialer, login_of
 from quorate.client.redis_py.errors import for_redis_py, parse_error
-from quorate.client.redis_py.pools import cluster_of
+from quorate.client.redis_py.pools import cluster_of, with_library
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
 
@@ -82,6 +83,7 @@ class OnceConnection(Generic[LinkDriver]):
         **options: Any,
     ) -> None:
         self.gaps = 0
+        options = with_library(options)
         self._unconnected = plain = link_class(**options)
         for name in ("host", "port", "db", "pid", "re_auth", "should_reconnect"):  # for speed
             if hasattr(plain, name) and not hasattr(type(self), name):
@@ -120,7 +122,15 @@ class OnceConnection(Generic[LinkDriver]):
         encoder = self._unconnected.encoder
         words = (name.encode() if isinstance(name, str) else name).split() or [b""]
         for argument in arguments:
-            words.append(argument if type(argument) is bytes else bytes(encoder.encode(argument)))
+            kind = type(argument)
+            if kind is bytes:
+                words.append(argument)
+            elif kind is str and type(encoder) is Encoder:
+                words.append(argument.encode(encoder.encoding, encoder.encoding_errors))
+            elif kind is int and type(encoder) is Encoder:
+                words.append(b"%d" % argument)
+            else:
+                words.append(bytes(encoder.encode(argument)))
         return [words]
 
     def pack_commands(self, commands: Iterable[Sequence[Any]]) -> list[Words]:
@@ -215,6 +225,7 @@ class OnceConnection(Generic[LinkDriver]):
         )
 
 
+@lru_cache
 def _settings_for(reply_timeout_s: float, connect_timeout_s: float) -> ClerkSettings:
     return ClerkSettings(
         reply_timeout_us=int(reply_timeout_s * 1e6),

@@ -110,6 +110,14 @@ def _certificate_checks(link_class: type[Any], options: dict[str, Any]) -> dict[
     return checks if checks.keys() <= signature(redis.SSLConnection).parameters.keys() else {}
 
 
+def with_library(options: dict[str, Any]) -> dict[str, Any]:
+    """Adds redis-py's version, which each client and connection would otherwise read from disk."""
+    kind = getattr(redis, "DriverInfo", None)
+    if kind is None or options.keys() & {"driver_info", "lib_name", "lib_version"}:
+        return options
+    return options | {"driver_info": kind(lib_version=redis.__version__)}
+
+
 def split_url(url: str) -> tuple[str, dict[str, Any]]:
     """Moves a list of hosts, which redis-py cannot parse, from a URL into options."""
     if _CUT_PASSWORD.match(url):
