@@ -19,6 +19,7 @@ from quorate.client.core.errors import NotExecutedError, TooManyCallsError, erro
 from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.replies import FastParser
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.client.core.pipelines.waiting import slice_for
@@ -75,7 +76,8 @@ class _WaitingCalls(Generic[LinkDriver]):
         self._route = route = route._replace(follows_leader=False)
         self._dialer = dialer
         new_core = partial(CommandLink, route, random.SystemRandom())
-        self._links = SharedLinks(lambda _: driver_class(new_core, dialer, route.cluster))
+        fast = dialer.with_parser(FastParser)
+        self._links = SharedLinks(lambda _: driver_class(new_core, fast, route.cluster))
         self._idle: deque[RedisCaller[LinkDriver]] = deque()
         self._busy: set[RedisCaller[LinkDriver]] = set()
 

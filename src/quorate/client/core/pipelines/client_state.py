@@ -19,12 +19,18 @@ from quorate.client.core.pipelines.requests import (
 from quorate.client.core.pipelines.runs import Handling, flatten_commands, handling_of, next_run
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
-from quorate.client.core.pipelines.waiting import MAX_SLICE_US, BlockingCalls, blocking_command
+from quorate.client.core.pipelines.waiting import (
+    MAX_SLICE_US,
+    MAY_BLOCK,
+    BlockingCalls,
+    blocking_command,
+)
 from quorate.protocol.replies import ErrorReply
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
 """Their subcommands are sent in different ways."""
 _MAX_DIGITS = 20
+_ALONE, _WRITE = Handling.ALONE, Handling.WRITE
 _NOT_REPEATED = frozenset(
     {
         "acl|deluser",
@@ -81,12 +87,12 @@ class ClientState:
                 arguments = commands[len(replies)]
                 if self._queue is not None:
                     replies.append((yield from self._in_transaction(arguments, self._queue)))
-                elif (handling := handling_of(arguments)) is Handling.ALONE:
-                    replies.append((yield from self._alone(arguments)))
-                elif handling is Handling.BLOCKING and (command := blocking_command(arguments)):
+                elif arguments[0].upper() in MAY_BLOCK and (command := blocking_command(arguments)):
                     replies.append((yield from self._blocking.execute(command)))
+                elif (handling := handling_of(arguments)) is _ALONE:
+                    replies.append((yield from self._alone(arguments)))
                 else:
-                    send = self.sender.write if handling is Handling.WRITE else self.sender.read
+                    send = self.sender.write if handling is _WRITE else self.sender.read
                     replies += yield from send(next_run(commands, len(replies)))
         except NoRouteError as failure:
             raise self.sender.error_for(failure) from None

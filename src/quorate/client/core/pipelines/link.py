@@ -40,11 +40,12 @@ from quorate.client.core.errors import (
 from quorate.client.core.pipelines.replies import RawReply, elements_of, value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED,
+    FREELY,
+    IN_SESSION,
     UNKNOWN,
     ClusterMovedError,
     LinkRequest,
     NoRouteError,
-    Repeat,
 )
 from quorate.client.core.pipelines.runs import BatchRoom, flatten_commands
 from quorate.client.core.pops import POPS, undo_of
@@ -55,8 +56,6 @@ MAX_BATCHES = 4
 """With more under way, a write waits less often for another; with fewer, the nodes work less."""
 NO_ROOM_PAUSE_US = 250_000
 """The pause after the cluster had no room for a session, or for an element that is put back."""
-
-_FREELY, _IN_SESSION = Repeat.FREELY, Repeat.IN_SESSION
 
 
 class _Sending(msgspec.Struct, eq=False):
@@ -121,7 +120,7 @@ class CommandLink(RoutedCore):
         self._last_ticket += 1
         ticket = request.ticket = Ticket(self._last_ticket)
         self._calls[ticket] = request
-        (self._unbatched if request.repeat is _IN_SESSION else self._unsent)[request] = None
+        (self._unbatched if request.repeat is IN_SESSION else self._unsent)[request] = None
         if deadline is not None:
             request.has_deadline = True
             self._deadlines.add(ticket, deadline)
@@ -156,9 +155,7 @@ class CommandLink(RoutedCore):
                 self._add_put_back(undo, request)
 
     def _add_put_back(self, undo: list[bytes], pop: LinkRequest) -> None:
-        write = LinkRequest(
-            [undo], _IN_SESSION, pop.profile, None, pop.generation, is_put_back=True
-        )
+        write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation, is_put_back=True)
         self._background[write] = self._unbatched[write] = None
         if write.generation != self._generation:
             self._give_up(write, ClusterMovedError())
@@ -215,7 +212,7 @@ class CommandLink(RoutedCore):
     def _leave(self, request: LinkRequest, error: Exception | None) -> None:
         """Ends a request for its caller, which gets the error if there is one."""
         self._report(request, error)
-        if request.repeat is not _IN_SESSION:
+        if request.repeat is not IN_SESSION:
             self._unsent.pop(request, None)
             return
         batch = self._batch_of(request)
@@ -532,7 +529,7 @@ class CommandLink(RoutedCore):
             return
         for command in request.commands[len(request.replies) :]:
             connections.send(sending, tuple(command), self._now)
-        if request.repeat is not _FREELY:
+        if request.repeat is not FREELY:
             request.may_be_executed = True
             connections.forbid_race()
 

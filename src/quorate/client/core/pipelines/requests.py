@@ -28,6 +28,9 @@ class Repeat(enum.Enum):
     """It is one change that sessions do not support."""
 
 
+FREELY, IN_SESSION = Repeat.FREELY, Repeat.IN_SESSION  # an enum's attributes are slow
+
+
 class LinkRequest(msgspec.Struct, eq=False):
     """One run of commands. Its result is their replies, a `NoRouteError` or a `ClerkError`."""
 
@@ -68,7 +71,7 @@ class LinkRequest(msgspec.Struct, eq=False):
 
     @property
     def is_write(self) -> bool:
-        return self.repeat is not Repeat.FREELY
+        return self.repeat is not FREELY
 
 
 class NoRouteError(Exception):

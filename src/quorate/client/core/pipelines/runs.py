@@ -31,6 +31,7 @@ _HANDLING = (
     | dict.fromkeys([*SLOW_READS, b"PING", b"ECHO"], Handling.READ)
     | dict.fromkeys(MAY_BLOCK, Handling.BLOCKING)
 )
+_WRITE = Handling.WRITE
 _FEED_READS = frozenset({b"LIST", b"POSITION"})
 
 
@@ -41,7 +42,7 @@ def handling_of(arguments: Words) -> Handling:
         return Handling.READ if name == b"XREAD" else Handling.WRITE
     if name == b"QUORATE.FEED" and len(arguments) > 1:
         return Handling.READ if arguments[1].upper() in _FEED_READS else Handling.WRITE
-    return _HANDLING.get(name) or Handling.WRITE
+    return _HANDLING.get(name, _WRITE)
 
 
 def next_run(commands: list[Words], begin: int) -> list[Words]:

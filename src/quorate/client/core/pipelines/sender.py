@@ -8,6 +8,8 @@ from quorate.client.core.errors import NotExecutedError, OutcomeUnknownError, is
 from quorate.client.core.pipelines.replies import value_of
 from quorate.client.core.pipelines.requests import (
     CANCELLED_TIMEOUT_US,
+    FREELY,
+    IN_SESSION,
     UNKNOWN,
     LinkRequest,
     NoRouteError,
@@ -72,14 +74,14 @@ class Sender:
         if request.has_pops:
             self.pops.append(request)
         self.generation = request.generation
-        self.has_written |= request.is_write
+        self.has_written |= request.repeat is not FREELY
         return result
 
     def read(self, commands: list[Words]) -> Steps[list[Any]]:
-        return self.send(self.request(commands, Repeat.FREELY))
+        return self.send(self.request(commands, FREELY))
 
     def write(self, commands: list[Words]) -> Steps[list[Any]]:
-        request = self.request(commands, Repeat.IN_SESSION)
+        request = self.request(commands, IN_SESSION)
         for command in commands:
             if command[0].upper() in POPS:
                 request.has_pops = True
@@ -88,7 +90,7 @@ class Sender:
     def attempt(self, command: Words, *, is_pop: bool) -> Steps[Any]:
         """Sends a write after a wait. It has changed nothing if its reply is nil or an error."""
         self._had_written = self.has_written
-        request = self.request([command], Repeat.IN_SESSION)
+        request = self.request([command], IN_SESSION)
         request.is_private, request.has_pops = True, is_pop
         (reply,) = yield from self.send(request)
         if (value := value_of(reply)) is None or is_error(value):
@@ -99,7 +101,7 @@ class Sender:
 
     def undo(self, command: Words) -> Steps[None]:
         """Sends the write that puts back what the last attempt has popped."""
-        request = self.request([command], Repeat.IN_SESSION)
+        request = self.request([command], IN_SESSION)
         request.is_private = request.is_put_back = True
         self.pops.pop()
         (reply,) = yield from self.send(request)
