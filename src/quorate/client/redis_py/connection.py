@@ -5,7 +5,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
-from typing import Any, Generic
+from typing import TYPE_CHECKING, Any, Generic
 
 import redis
 from redis._parsers.encoders import Encoder
@@ -40,6 +40,8 @@ _GREETED_WITH = ("client_name", "db", "password", "protocol", "username")
 """With a `redis_connect_func`, the dialer applies these, and profiles do not differ."""
 _DIALED_WITH = ("ssl", "socket", "credential_provider", "redis_connect_func", *_GREETED_WITH)
 """Connections share links only if their options with these prefixes are equal."""
+_COPIED = ("host", "port", "db", "pid", "re_auth", "should_reconnect")
+"""The attributes that redis-py reads at each call."""
 _dialers: weakref.WeakValueDictionary[object, RedisPyDialer] = weakref.WeakValueDictionary()
 _shared_links: weakref.WeakValueDictionary[object, SharedLinks[Any]] = weakref.WeakValueDictionary()
 
@@ -85,7 +87,8 @@ class OnceConnection(Generic[LinkDriver]):
         self.gaps = 0
         options = with_library(options)
         self._unconnected = plain = link_class(**options)
-        for name in ("host", "port", "db", "pid", "re_auth", "should_reconnect"):  # for speed
+        _forward(type(plain), tuple(vars(plain)))
+        for name in _COPIED:
             if hasattr(plain, name) and not hasattr(type(self), name):
                 setattr(self, name, getattr(plain, name))
         self._was_disconnected = False
@@ -107,8 +110,9 @@ class OnceConnection(Generic[LinkDriver]):
             self._state, _shared_links.setdefault(key, links)
         )
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(object.__getattribute__(self, "_unconnected"), name)
+    if TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any: ...
 
     @property
     def retry(self) -> _NoRetry:
@@ -223,6 +227,23 @@ class OnceConnection(Generic[LinkDriver]):
         return getattr(self._parser, "pubsub_push_handler_func", None) or getattr(
             self._parser, "push_handler_func", None
         )
+
+
+class _Forwarded:
+    """An attribute of the plain connection. `__getattr__` would slow all other attributes."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, connection: Any, _: object = None) -> Any:
+        return self if connection is None else getattr(connection._unconnected, self._name)  # noqa: SLF001
+
+
+@lru_cache
+def _forward(plain_class: Any, attributes: tuple[str, ...]) -> None:
+    for name in {*dir(plain_class), *attributes} - {*dir(OnceConnection), *_COPIED}:
+        if not name.startswith(("__", "_abc_")):
+            setattr(OnceConnection, name, _Forwarded(name))
 
 
 @lru_cache
