@@ -23,7 +23,7 @@ from typing import Any, Protocol, TypeVar
 
 from quorate.client.core.engine.interface import CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile
-from quorate.client.core.errors import AuthenticationError, OutcomeUnknownError
+from quorate.client.core.errors import AuthenticationError, NoPermissionError, OutcomeUnknownError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, NoRouteError, Repeat, Words
@@ -364,8 +364,8 @@ class ProxyClient:
             if self.sender.profile.login:
                 self.note_closing("login", "the nodes no longer accept its login")
                 self.close_after_reply()
-        elif self._has_left or (refusal is not None and refusal.reply is None):
-            self.close_after_reply()
+        elif self._has_left or not isinstance(refusal, NoPermissionError | None):
+            self.close_after_reply()  # this may have been its `SELECT` or `MULTI`
         if self.sender.has_written or isinstance(failure, OutcomeUnknownError):
             reply = UNKNOWN
         if (code := reply[1:].partition(b" ")[0].decode()) in self.clients.errors:
