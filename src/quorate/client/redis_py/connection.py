@@ -87,7 +87,7 @@ class OnceConnection(Generic[LinkDriver]):
         self.gaps = 0
         options = with_library(options)
         self._unconnected = plain = link_class(**options)
-        _forward(type(plain), tuple(vars(plain)))
+        _forward(plain.__class__, tuple(vars(plain)))
         for name in _COPIED:
             if hasattr(plain, name) and not hasattr(type(self), name):
                 setattr(self, name, getattr(plain, name))
