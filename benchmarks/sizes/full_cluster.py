@@ -27,7 +27,7 @@ PROGRAMS = {
     "celery": programs.celery("redis://"),
     "celery-quorate": programs.celery("quorate.Redis"),
     "rq": programs.rq("Sentinel"),
-    "bullmq": programs.bullmq(),
+    "bullmq": programs.bullmq("Sentinel"),
 }
 HEADER = """\
 | program | client | backlog | accepted | workers that exited | most data, MiB | seconds |

@@ -32,7 +32,7 @@ from tests.support.networks import Network
 PROGRAMS = {
     "celery": programs.celery("Sentinel"),
     "rq": programs.rq("Sentinel"),
-    "bullmq": programs.bullmq(),
+    "bullmq": programs.bullmq("Sentinel"),
 }
 HEADER = """\
 | jobs per second | through | Quorate | Redis | ratio | µs of servers, Quorate / Redis |

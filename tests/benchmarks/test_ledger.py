@@ -55,4 +55,11 @@ def test_second_run_has_a_cause(ledger_of, lines, cause):
 def test_wait_for_a_late_job_is_no_pause(ledger_of):
     idle = ["unanswered -1 -"]
     ledger = ledger_of("ran 1 a", *idle, "ran 2 a", "accepted 3 1", *idle * 5, "ran 3 a")
-    assert ledger.longest_pause_s(JOBS) == 2
+    assert ledger.pauses_s(JOBS, [0]) == [2]
+
+
+def test_pause_counts_for_each_fault_that_it_touches(ledger_of):
+    failing = ["error -1 -"] * 3
+    ledger = ledger_of("ran 1 a", *failing, "ran 2 a", "ran 3 a", "ran 4 a", "accepted 5 1")
+    assert ledger.pauses_s(JOBS, [0.5, 2.5, 4.5]) == [4, 4, 1]
+    assert ledger.errors == 3

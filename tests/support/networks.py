@@ -130,6 +130,7 @@ class Host(Space):
             file, don't replace it.
         resolver_file: its `/etc/resolv.conf`, at first with a name server that does not exist.
         data_dir: of its node.
+        node_program: the `quorate` command that runs its node.
     """
 
     def __init__(self, number: int, directory: Path, switch: Space) -> None:
@@ -141,6 +142,7 @@ class Host(Space):
         self.hosts_file = directory / "hosts"
         self.resolver_file = directory / "resolv.conf"
         self.data_dir = directory / "data"
+        self.node_program: tuple[str, ...] = QUORATE
         self._switch = switch
         super().__init__(self._switch_on())
 
@@ -193,7 +195,7 @@ class Host(Space):
         known = ("serve", *allowance, f"--id={self.number}", f"--data-dir={self.data_dir}")
         with (self.directory / "log").open("ab") as log:
             pipes = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **popen_options}
-            return self.start(*QUORATE, *known, *options, **pipes)
+            return self.start(*self.node_program, *known, *options, **pipes)
 
     def limit_line(self, mbit_per_s: float) -> None:
         """Limits the speed of the line between this host and the switch, in each direction."""

@@ -65,6 +65,7 @@ def _send(connect: Connect, jobs: Iterable[tuple[int, float]]) -> None:
                 break
             except Exception as error:  # noqa: BLE001 - each library has errors of its own
                 print(f"job {job}: {error!r}", flush=True)
+                record("error")
                 time.sleep(RETRY_S)
                 send = connect()
                 calls += 1

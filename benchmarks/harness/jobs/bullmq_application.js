@@ -7,23 +7,30 @@ const { Queue, Worker } = require("bullmq");
 
 const SENDERS = 4;
 const RETRY_MS = 100;
+const NO_JOB = -1;
 
-const connection = {
+const servers = process.env.JOBS_SERVERS.split(",").map((server) => {
+  const [host, port] = server.split(":");
+  return { host, port: Number(port) };
+});
+const throughSentinel = {
   name: "mymaster",
-  sentinels: process.env.JOBS_SERVERS.split(",").map((server) => {
-    const [host, port] = server.split(":");
-    return { host, port: Number(port) };
-  }),
+  sentinels: servers,
   sentinelCommandTimeout: 5000,
   failoverDetector: true, // for Redis, whose cut-off master does not close its connections
 };
+const connection = process.env.JOBS_CLIENT === "Sentinel" ? throughSentinel : servers[0];
 
 const nowSeconds = () => Number(process.hrtime.bigint()) / 1e9;
-const report = (error) => console.log(error.message);
 const openQueue = () => new Queue("jobs", { connection }).on("error", report);
 
 function record(event, job, detail = "-") {
   fs.appendFileSync(process.env.JOBS_LEDGER, `${nowSeconds()} ${event} ${job} ${detail}\n`);
+}
+
+function report(error) {
+  console.log(error.message);
+  record("error", NO_JOB);
 }
 
 function work() {

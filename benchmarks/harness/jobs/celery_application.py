@@ -1,5 +1,6 @@
 """Celery as its guide sets it up, with a short visibility timeout and one task."""
 
+import logging
 import os
 import re
 from collections.abc import Callable
@@ -65,6 +66,17 @@ def _record_pops(**_: object) -> None:
         return reply
 
     redis.Redis.parse_response = recording
+
+
+class _ErrorRecorder(logging.Handler):
+    def emit(self, line: logging.LogRecord) -> None:
+        if line.exc_info or line.levelno >= logging.ERROR:  # a lost connection is a warning
+            record("error")
+
+
+@celery.signals.after_setup_logger.connect
+def _record_errors(logger: logging.Logger, **_: object) -> None:
+    logger.addHandler(_ErrorRecorder())
 
 
 def _push_and_mark(client: redis.Redis, queue: str, message: str) -> int:

@@ -6,8 +6,9 @@ A line has a time of `CLOCK_MONOTONIC`, an event, the number of a job and a deta
     ran          the job's function has run. Detail: the id that the program gave this copy.
     redelivered  the program has marked the following run as a repetition.
     held         at the end, the program still keeps the job for a worker. Detail: where.
+    error        a producer's call has failed, or a worker has reported an error. It has no job.
 
-Only Celery takes its jobs with a plain pop. Three more events show where it has lost one:
+Three more events show where Celery, which takes its jobs with a plain pop, has lost one:
 
     pushed       at the end, the data has the bit that was set in one transaction with the push.
     received     a reply to BRPOP has brought the job to a worker.
@@ -18,6 +19,7 @@ import bisect
 import os
 import time
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -77,12 +79,23 @@ class Ledger:
         """Returns the rate from the first accepted job to the last run."""
         return len(jobs) / (self.times_s("ran", jobs)[-1] - self.times_s("accepted", jobs)[0])
 
-    def longest_pause_s(self, jobs: range) -> float:
-        """Returns the longest time in which no job ran, while the producer was still sending."""
+    @property
+    def errors(self) -> int:
+        return len(self._events["error"].get(NO_JOB, ()))
+
+    def pauses_s(self, jobs: range, faults_s: Sequence[float]) -> list[float]:
+        """Returns the longest time without a run, for each fault until the next one begins.
+
+        A pause counts in full for each fault that it touches, while the producer is still sending.
+        """
         runs = self.times_s("ran", jobs)
         end_s = self.times_s("accepted", jobs)[-1]
         times = [*runs[: bisect.bisect(runs, end_s)], end_s]
-        return max((after - before for before, after in pairwise(times)), default=0.0)
+        gaps = list(pairwise(times))
+        return [
+            max((last - first for first, last in gaps if last > start and first < end), default=0.0)
+            for start, end in pairwise([*faults_s, end_s])
+        ]
 
     def held(self, jobs: range) -> Counter[str]:
         """Counts the jobs that have not run but are not lost, by the place where they are."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Self
 
 from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger
-from benchmarks.harness.jobs.servers import Servers, wait_for
+from benchmarks.harness.jobs.servers import PROXY, Servers, wait_for
 from tests.support.networks import why_impossible
 
 _ROOT = Path(__file__).parents[3]
@@ -19,6 +19,7 @@ _PYTHON = (str(INSTALLED / "bin/python"), "-m")
 _CELERY = "benchmarks.harness.jobs.celery_application"
 _RQ = "benchmarks.harness.jobs.rq_application"
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
+_SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
 _SUPERVISE_S = 0.1
 
 
@@ -28,11 +29,11 @@ class Program:
 
     Attributes:
         name: the library.
-        client: `Sentinel`, `quorate.Redis`, or for Celery's own transport `redis://`.
+        client: `Sentinel`, `proxy`, `quorate.Redis`, or for Celery's own transport `redis://`.
         application: the command that takes `produce` and `inspect`.
         worker: the command of a worker; `{number}` is replaced.
         workers: how many worker processes run.
-        pops_plainly: whether a job is kept nowhere between its pop and the worker's next write.
+        pops_plainly: whether it records the events that trace a job lost by a plain pop.
     """
 
     name: str
@@ -57,8 +58,14 @@ def rq(client: str) -> Program:
     return Program("RQ", client, (*_PYTHON, _RQ), worker, workers=6)
 
 
-def bullmq() -> Program:
-    return Program("BullMQ", "Sentinel", _BULLMQ, (*_BULLMQ, "work"), workers=2)
+def bullmq(client: str) -> Program:
+    return Program("BullMQ", client, _BULLMQ, (*_BULLMQ, "work"), workers=2)
+
+
+def sidekiq(client: str, timeout_s: int | None = None) -> Program:
+    settings = () if timeout_s is None else ("env", f"JOBS_TIMEOUT_S={timeout_s}")
+    worker = (*settings, "sidekiq", f"--require={_SIDEKIQ}", "--concurrency=5")
+    return Program("Sidekiq", client, (*settings, "ruby", _SIDEKIQ), worker, workers=2)
 
 
 class Supervisor:
@@ -83,7 +90,7 @@ class Supervisor:
         self._environment = os.environ | {
             "PYTHONPATH": f"{_ROOT}:{_ROOT / 'src'}",
             "NODE_PATH": str(INSTALLED / "node_modules"),
-            "JOBS_SERVERS": ",".join(servers.sentinels),
+            "JOBS_SERVERS": PROXY if program.client == "proxy" else ",".join(servers.sentinels),
             "JOBS_CLIENT": program.client,
             "JOBS_TRACE_LOSSES": "1" if traces_losses else "",
             PATH_VARIABLE: str(ledger.path),

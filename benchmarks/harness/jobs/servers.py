@@ -6,6 +6,7 @@ server to replicas and clients alike. So both systems run in network name spaces
 
 import contextlib
 import json
+import signal
 import subprocess
 import time
 from abc import ABC, abstractmethod
@@ -17,9 +18,12 @@ from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import START_TIMEOUT_S, process_cpu_s
 from tests.support.networks import CLIENT_PORT, Host, Network
 
+from quorate.tools.local_cluster.cluster import QUORATE
+
 T = TypeVar("T")
 
 SENTINEL_PORT = 26379
+PROXY = "127.0.0.1:6379"
 REDIS_SETTINGS = """\
 appendonly yes
 appendfsync always
@@ -96,6 +100,14 @@ class Servers(ABC):
         self._restart(host)
 
     @contextlib.contextmanager
+    def frozen(self, host: Host) -> Iterator[None]:
+        """Stops a server (SIGSTOP), but not its Sentinel, which would then not vote for 30 s."""
+        server = self._processes[host][0]
+        server.send_signal(signal.SIGSTOP)
+        yield
+        server.send_signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
     def cut_off(self, host: Host) -> Iterator[None]:
         """Drops all packets between a host and the other two. The application reaches all three."""
         others = [other for other in self.hosts if other is not host]
@@ -106,13 +118,13 @@ class Servers(ABC):
     @abstractmethod
     def _restart(self, host: Host) -> None: ...
 
-    def _ask(self, host: Host, *command: object, port: int = CLIENT_PORT) -> str:
+    def ask(self, host: Host, *command: object, port: int = CLIENT_PORT) -> str:
         """Returns the reply as text, which is empty if the server is down."""
         client = (redis_program("redis-cli"), "-h", host.address, "-p", port)
         return self.application_host.run(*client, *command).stdout.strip()
 
     def _info(self, host: Host, section: str) -> dict[str, str]:
-        lines = self._ask(host, "INFO", section).splitlines()
+        lines = self.ask(host, "INFO", section).splitlines()
         return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
@@ -123,7 +135,7 @@ class QuorateServers(Servers):
     sentinel_port = CLIENT_PORT
 
     def set_max_memory(self, size: int) -> None:
-        wait_for(lambda: self._ask(self.hosts[0], "CONFIG", "SET", "maxmemory", size) == "OK", "OK")
+        wait_for(lambda: self.ask(self.hosts[0], "CONFIG", "SET", "maxmemory", size) == "OK", "OK")
 
     def data_bytes(self) -> int:
         return int(self._info(self.hosts[0], "memory")["used_memory_dataset"])
@@ -131,6 +143,16 @@ class QuorateServers(Servers):
     def start(self) -> None:
         nodes = self._network.found(len(self.hosts))
         self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
+
+    def start_proxy(self, *options: str) -> None:
+        """Starts `quorate proxy` on the application's host, and waits until it serves."""
+        host = self.application_host
+        servers = ",".join(each.client for each in self.hosts)
+        command = (*QUORATE, "proxy", f"--servers={servers}", f"--listen={PROXY}", *options)
+        with (host.directory / "proxy.log").open("ab") as log:
+            host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        question = (redis_program("redis-cli"), "-u", f"redis://{PROXY}", "EXISTS", "nothing")
+        wait_for(lambda: host.run(*question).stdout.strip() == "0", "the proxy")
 
     def leader(self) -> Host:
         return wait_for(lambda: next(filter(self._leads, self.hosts), None), "a leader")
@@ -145,7 +167,7 @@ class QuorateServers(Servers):
         self._processes[host] = [host.serve(*members)]
 
     def _leads(self, host: Host) -> bool:
-        status = self._ask(host, "QUORATE.STATUS")
+        status = self.ask(host, "QUORATE.STATUS")
         return status.startswith("{") and json.loads(status)["role"] == "leader"
 
     def _commands(self, host: Host) -> int:
@@ -173,7 +195,7 @@ class RedisServers(Servers):
             (host.directory / "sentinel.conf").write_text(sentinel)
             self._processes[host] = [self._start_redis(host, master)]
         # A Sentinel asks for the replicas at its start, and then only every ten seconds.
-        wait_for(lambda: self._ask(master, "INFO").count("state=online") == 2, "the replicas")
+        wait_for(lambda: self.ask(master, "INFO").count("state=online") == 2, "the replicas")
         for host in self.hosts:
             self._processes[host].append(self._start_sentinel(host))
         wait_for(lambda: all(map(self._knows_all, self.hosts)), "the sentinels")
@@ -188,11 +210,20 @@ class RedisServers(Servers):
     def cut_off(self, host: Host) -> Iterator[None]:
         with super().cut_off(host):
             yield
+        self._demote(host)
+
+    @contextlib.contextmanager
+    def frozen(self, host: Host) -> Iterator[None]:
+        with super().frozen(host):
+            yield
+        self._demote(host)
+
+    def _demote(self, host: Host) -> None:
         master = self.leader()
         if master is not host:  # these are the commands that Sentinel sends
-            self._ask(host, "REPLICAOF", master.address, CLIENT_PORT)
-            self._ask(host, "CLIENT", "KILL", "TYPE", "normal")
-            self._ask(host, "CLIENT", "KILL", "TYPE", "pubsub")
+            self.ask(host, "REPLICAOF", master.address, CLIENT_PORT)
+            self.ask(host, "CLIENT", "KILL", "TYPE", "normal")
+            self.ask(host, "CLIENT", "KILL", "TYPE", "pubsub")
 
     def _restart(self, host: Host) -> None:
         self._processes[host] = [self._start_redis(host, self.leader()), self._start_sentinel(host)]
@@ -200,12 +231,12 @@ class RedisServers(Servers):
     def _master(self) -> Host | None:
         """Returns the master that two sentinels name."""
         question = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        named = [self._ask(host, *question, port=SENTINEL_PORT) for host in self.hosts]
+        named = [self.ask(host, *question, port=SENTINEL_PORT) for host in self.hosts]
         agreed = (host for host in self.hosts if named.count(f"{host.address}\n{CLIENT_PORT}") > 1)
         return next(agreed, None)
 
     def _knows_all(self, host: Host) -> bool:
-        return "slaves=2,sentinels=3" in self._ask(host, "INFO", port=SENTINEL_PORT)
+        return "slaves=2,sentinels=3" in self.ask(host, "INFO", port=SENTINEL_PORT)
 
     def _start_redis(self, host: Host, master: Host) -> subprocess.Popen[bytes]:
         role = ("no", "one") if host is master else (master.address, CLIENT_PORT)

@@ -1,0 +1,85 @@
+# Sidekiq with one kind of job. It has the commands of application.py, and is the file that workers
+# require. ledger.py describes the lines that it records.
+
+require "sidekiq"
+require "sidekiq/api"
+
+SENDERS = 4
+RETRY_S = 0.1
+NO_JOB = -1
+
+servers = ENV.fetch("JOBS_SERVERS").split(",")
+redis = { url: "redis://#{servers.first}/0" }
+if ENV.fetch("JOBS_CLIENT") == "Sentinel"
+  sentinels = servers.map { |server| %i[host port].zip(server.split(":")).to_h }
+  redis = { url: "redis://mymaster/0", sentinels: sentinels, role: :master }
+end
+redis[:network_timeout] = Float(ENV["JOBS_TIMEOUT_S"]) if ENV.key?("JOBS_TIMEOUT_S")
+
+Redis.silence_deprecations = true
+Sidekiq.logger.level = Logger::WARN
+Sidekiq.configure_client { |config| config.redis = redis }
+Sidekiq.configure_server do |config|
+  config.redis = redis
+  config.error_handlers << proc { record("error") }
+end
+
+def now_s = Process.clock_gettime(Process::CLOCK_MONOTONIC)
+
+def record(event, job = NO_JOB, detail = "-")
+  File.write(ENV.fetch("JOBS_LEDGER"), "#{now_s} #{event} #{job} #{detail}\n", mode: "a")
+end
+
+class Run
+  include Sidekiq::Worker
+
+  def perform(job) = record("ran", job, jid)
+end
+
+# Counts pushes at the socket, because redis-rb also sends again by itself.
+module CountsPushes
+  def write(command)
+    Thread.current[:pushes] += 1 if command.first == :lpush
+    super
+  end
+end
+
+def send_job(job)
+  Thread.current[:pushes] = 0
+  begin
+    Run.perform_async(job)
+  rescue StandardError => error
+    puts "job #{job}: #{error.inspect}"
+    record("error")
+    sleep RETRY_S
+    retry
+  end
+  record("accepted", job, Thread.current[:pushes])
+end
+
+def produce(first, count, seconds)
+  Redis::Client.prepend(CountsPushes)
+  start_s = now_s
+  senders = Array.new(SENDERS) do |sender|
+    Thread.new do
+      (sender...count).step(SENDERS) do |index|
+        sleep [0, start_s + seconds * index / count - now_s].max
+        send_job(first + index)
+      end
+    end
+  end
+  senders.each(&:join)
+end
+
+def record_held_jobs
+  { queued: Sidekiq::Queue, retried: Sidekiq::RetrySet }.each do |place, jobs|
+    jobs.new.each { |job| record("held", job.args.first, place) }
+  end
+end
+
+return if Sidekiq.server?
+
+case ARGV
+in ["produce", first, count, seconds] then produce(Integer(first), Integer(count), Float(seconds))
+in ["inspect"] then record_held_jobs
+end
