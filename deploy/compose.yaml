@@ -81,11 +81,13 @@ services:
             install -m 640 ca.crt node-$$id.crt node-$$id.key admin-password ../tls-$$id
             if [ -e ca.crl ]; then install -m 640 ca.crl ../tls-$$id; fi
         done
+        install -m 644 ca.cr[tl] ../tls-clients
     volumes:
       - authority:/volumes/authority
       - tls-1:/volumes/tls-1
       - tls-2:/volumes/tls-2
       - tls-3:/volumes/tls-3
+      - tls-clients:/volumes/tls-clients
 
   # /tmp is a volume on the disk, not a tmpfs: commands keep whole backups there.
   quorate-1:
@@ -117,6 +119,7 @@ volumes:
   tls-1:
   tls-2:
   tls-3:
+  tls-clients:  # for compose.proxy.yaml; it has no secret
   data-1:
   data-2:
   data-3:

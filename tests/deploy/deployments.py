@@ -11,6 +11,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from copy import copy as shallow_copy
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -26,7 +27,7 @@ _PATH = re.compile(r"(?<![\w./])/(?=etc/quorate|var/lib/quorate|volumes/)")
 
 @dataclass
 class Machine:
-    """A machine or a container of one node.
+    """A machine or a container of one node or proxy.
 
     Attributes:
         command: starts the node.
@@ -128,9 +129,9 @@ def install(host, folder, files):
     return target
 
 
-def http_probe(host, port, path):
+def http_probe(address, port, path):
     program = (
-        f"import http.client as h; c = h.HTTPConnection({host.address!r}, {port}); "
+        f"import http.client as h; c = h.HTTPConnection({address!r}, {port}); "
         f"c.request('GET', {path!r}); assert c.getresponse().status == 200"
     )
     return ["python3", "-I", "-S", "-c", program]
@@ -166,9 +167,13 @@ def trial(host):
 # --------------------------------------------------------------------- the three ways
 
 
+def unit_settings(name):
+    unit = (DEPLOY / "systemd" / name).read_text().replace("\\\n", "")
+    return dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+
+
 def systemd(hosts):
-    unit = (DEPLOY / "systemd/quorate@.service").read_text().replace("\\\n", "")
-    settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+    settings = unit_settings("quorate@.service")
     made = make_certificates(hosts[0], "systemd", "operate/deploy/systemd.md")
     machines = []
     for host in hosts:
@@ -182,7 +187,7 @@ def systemd(hosts):
             "--tls-dir=/etc/quorate",
             "--password-file=/etc/quorate/admin-password",
         )
-        probes = [http_probe(host, 9001, "/readyz")]
+        probes = [http_probe(host.address, 9001, "/readyz")]
         machines.append(
             Machine(host, [Path(program).name, *arguments], environment, probes, options)
         )
@@ -198,7 +203,7 @@ def compose_container(host, service, probes=()):
     mounts = [mount.split(":") for mount in service["volumes"] if not mount.endswith(":ro")]
     return Machine(
         host,
-        service.get("entrypoint") or image_command(),
+        service.get("entrypoint") or image_command(service.get("command")),
         image_environment() | service["environment"],
         list(probes),
         volumes=[mount[-1] for mount in mounts],
@@ -269,8 +274,53 @@ def kubernetes(hosts):
         asked = [
             container[f"{kind}Probe"]["httpGet"] for kind in ("startup", "liveness", "readiness")
         ]
-        probes = [http_probe(host, ports[each["port"]], each["path"]) for each in asked]
+        probes = [http_probe(host.address, ports[each["port"]], each["path"]) for each in asked]
         writable = [m["mountPath"] for m in container["volumeMounts"] if not m.get("readOnly")]
         command = image_command(container["args"])
         machines.append(Machine(host, command, environment, probes, volumes=writable))
     return machines, lambda: name_server.tell(names)
+
+
+# --------------------------------------------------------------------- their proxies
+
+
+def beside(node):
+    """Returns a host with the network and the names of a node's machine, but none of its files."""
+    host = shallow_copy(node.host)
+    host.directory = install(node.host, "proxy", ())
+    return host
+
+
+def systemd_proxy(node):
+    host, settings = beside(node), unit_settings("quorate-proxy.service")
+    install(host, "/etc/quorate-proxy", [node.host.directory / "systemd/tls/ca.crt"])
+    program, *arguments = shlex.split(settings["ExecStart"])
+    environment = dict(word.split("=", 1) for word in shlex.split(settings["Environment"]))
+    probes = [http_probe("127.0.0.1", 9379, "/readyz")]
+    return Machine(host, [Path(program).name, *arguments], environment, probes)
+
+
+def compose_proxy(node):
+    host = beside(node)
+    service = yaml.safe_load((DEPLOY / "compose.proxy.yaml").read_text())["services"]["proxy"]
+    volume, path, _ = service["volumes"][0].split(":")
+    folder = install(host, path, (node.host.directory / "volumes" / volume).iterdir())
+    assert [file.name for file in folder.iterdir()] == ["ca.crt"]
+    return compose_container(host, service, [service["healthcheck"]["test"][1:]])
+
+
+def sidecar():
+    (container,) = manifest("proxy-sidecar.yaml")["spec"]["template"]["spec"]["initContainers"]
+    return container
+
+
+def kubernetes_proxy(node):
+    host, container = beside(node), sidecar()
+    (mount,) = container["volumeMounts"]
+    install(host, mount["mountPath"], [node.host.directory / "kubernetes/tls/ca.crt"])
+    install(host, image_instruction("WORKDIR"), ())
+    environment = image_environment() | {each["name"]: each["value"] for each in container["env"]}
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    asked = [probe["httpGet"] for name, probe in container.items() if name.endswith("Probe")]
+    probes = [http_probe(host.address, ports[each["port"]], each["path"]) for each in asked]
+    return Machine(host, image_command(container["args"]), environment, probes, volumes=[])

@@ -1,6 +1,5 @@
 """The files in `deploy/`, judged by the schemas and checkers of the programs that read them."""
 
-import re
 import shutil
 import subprocess
 import sys
@@ -9,7 +8,14 @@ import tomllib
 import kubernetes_validate
 import pytest
 import yaml
-from tests.deploy.deployments import DEPLOY, compose_services, image_instruction, manifest
+from tests.deploy.deployments import (
+    DEPLOY,
+    compose_services,
+    image_instruction,
+    manifest,
+    sidecar,
+    unit_settings,
+)
 
 from quorate.node.settings import NodeSettings
 
@@ -21,7 +27,7 @@ def resources():
 
 @pytest.mark.long
 def test_manifests_fit_the_schema():
-    for resource in resources():
+    for resource in (*resources(), manifest("proxy-sidecar.yaml")):
         kubernetes_validate.validate(resource, "1.34", strict=True)
 
 
@@ -89,19 +95,26 @@ def test_image_has_the_present_version():
     (image,) = manifest("kustomization.yaml")["images"]
     project = tomllib.loads((DEPLOY.parent / "pyproject.toml").read_text())["project"]
     assert image["newTag"] == project["version"]
+    assert sidecar()["image"] == f"{image['newName']}:{image['newTag']}"
+
+
+def test_sidecar_outlives_its_program_and_an_outage():
+    probes = [probe for name, probe in sidecar().items() if name.endswith("Probe")]
+    assert sidecar()["restartPolicy"] == "Always"
+    assert {probe["httpGet"]["path"] for probe in probes} == {"/livez"}
 
 
 def test_unit_suits_an_archive_on_a_share():
-    unit = (DEPLOY / "systemd/quorate@.service").read_text()
-    settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+    settings = unit_settings("quorate@.service")
     assert "remote-fs.target" in settings["After"].split()
     assert 0o666 & ~int(settings["UMask"], 8) == 0o640  # the group reads the archive
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="there is no systemd-analyze")
-def test_unit_is_valid_and_hardened(tmp_path):
-    unit = tmp_path / "quorate@1.service"
-    text = (DEPLOY / "systemd/quorate@.service").read_text()
+@pytest.mark.parametrize("name", ["quorate@.service", "quorate-proxy.service"])
+def test_unit_is_valid_and_hardened(tmp_path, name):
+    unit = tmp_path / name.replace("@", "@1")
+    text = (DEPLOY / "systemd" / name).read_text()
     unit.write_text(text.replace("/usr/local/bin/quorate", sys.executable))  # it has to exist
     for check in (["verify"], ["security", "--offline=true", "--threshold=15"]):
         done = subprocess.run(

@@ -1,0 +1,68 @@
+# Your program with `quorate proxy` in each of its pods. It is no part of the kustomization:
+# copy the init container and the volume into your own manifest.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: my-program
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: my-program
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: my-program
+    spec:
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 70  # for the program, and then for the proxy
+      containers:
+        - name: program
+          image: registry.example.com/my-program
+          env:
+            - name: REDIS_URL  # redis://USER:PASSWORD@127.0.0.1:6379/0
+              valueFrom:
+                secretKeyRef: {name: my-program, key: redis-url}
+      initContainers:
+        - name: quorate-proxy
+          image: registry.example.com/quorate:0.4.0.dev0
+          restartPolicy: Always  # a sidecar: it starts before the program, and stops after it
+          args:
+            - proxy
+            - --listen-http=0.0.0.0:9379
+            - --log-format=json
+          env:
+            - name: QUORATE_SERVERS
+              value: quorate-1.nodes.quorate.svc:7001,quorate-2.nodes.quorate.svc:7001,quorate-3.nodes.quorate.svc:7001
+            - name: QUORATE_TLS_DIR
+              value: /etc/quorate
+          ports:
+            - {name: proxy-http, containerPort: 9379}
+          # No probe asks for /readyz: in an outage, the proxy has to keep its sessions, and the
+          # program should stay in its own service.
+          startupProbe:
+            httpGet: {path: /livez, port: proxy-http}
+            periodSeconds: 1
+            failureThreshold: 60
+          livenessProbe:
+            httpGet: {path: /livez, port: proxy-http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+            seccompProfile:
+              type: RuntimeDefault
+          volumeMounts:
+            - {name: quorate-ca, mountPath: /etc/quorate, readOnly: true}
+      volumes:
+        - name: quorate-ca
+          configMap:
+            name: quorate-ca
