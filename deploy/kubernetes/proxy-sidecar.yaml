@@ -29,6 +29,7 @@ spec:
           args:
             - proxy
             - --listen-http=0.0.0.0:9379
+            - --insecure  # for that port, which has only health checks and metrics
             - --log-format=json
           env:
             - name: QUORATE_SERVERS
