@@ -10,6 +10,8 @@ from benchmarks.harness.jobs.servers import Servers
 _LEAD_S = 3.0
 _CALM_S = 6.0
 _TRIAL_LOOPS = 30_000_000
+_SCRIPT_MARGIN = 1.3
+"""The trial also measures the start of a client, and the script must not be too short."""
 _LONG_SCRIPT = "redis.call('INCR', 'scripts') for _ = 1, tonumber(ARGV[1]) do end return 'done'"
 
 Fault = Callable[[Servers, float], None]
@@ -70,7 +72,7 @@ def _run_long_script(servers: Servers, seconds: float) -> None:
     leader = servers.leader()
     start_s = now_s()
     servers.ask(leader, "EVAL", _LONG_SCRIPT, 0, _TRIAL_LOOPS)
-    loops = round(_TRIAL_LOOPS * seconds / (now_s() - start_s))
+    loops = round(_TRIAL_LOOPS * _SCRIPT_MARGIN * seconds / (now_s() - start_s))
     reply = servers.ask(leader, "EVAL", _LONG_SCRIPT, 0, loops)
     assert reply.startswith(("done", "UNKNOWN")), reply  # the script goes on after UNKNOWN
 
