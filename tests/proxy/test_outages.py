@@ -123,3 +123,20 @@ def test_stop_answers_what_has_arrived():
     busy.begin("INCR n")
     assert (busy.replies(4), blocked.replies(1)) == ([1, [b"n"], 2], [])
     assert rig.proxy.is_idle
+
+
+@pytest.mark.parametrize("keeps_its_node", [False, True])
+def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
+    """At each closing, Celery put its prefetched tasks back, and some ran twice."""
+    rig = Rig(2)
+    worker = rig.connect()
+    worker.call("PSUBSCRIBE /0.celery.pidbox; PSUBSCRIBE /0.celeryev/worker.*")
+    next(each for each in rig.cluster.up if (each is rig.leader) != keeps_its_node).kill(
+        power=False
+    )
+    worker.begin("PING")
+    rig.run(8)
+    rig.restart()
+    assert worker.replies(1) == [[b"pong", b""]]
+    rig.connect().call("PUBLISH /0.celery.pidbox stop")
+    assert [message[-1] for message in worker.replies(1)] == [b"stop"]

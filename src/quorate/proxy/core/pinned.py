@@ -1,10 +1,13 @@
 """The core of a connection that stays with one node: for subscriptions, tracking and `MONITOR`.
 
-It finds and greets a node like any other, and ends when that node fails. Nothing is sent twice, and
-no session protects its writes. Replies and pushes keep their order.
+It finds and greets a node like any other, and ends when that node fails. No write is sent twice,
+and none has a session. Replies and pushes keep their order.
 
 A node that hangs or is cut off sends nothing, like a node without messages. A `PING` tells them
 apart: to a subscriber or a cache, a node answers it only while it is in touch with a majority.
+
+Only a link with nothing but Celery's broadcasts moves to another node. Celery does not fetch missed
+ones anyway, but a worker that loses this connection requeues tasks that it still runs.
 """
 
 import random
@@ -18,15 +21,24 @@ from quorate.client.core.engine.routed import RoutedCore
 from quorate.client.core.errors import is_busy, is_error
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
-from quorate.client.core.pipelines.subscriber import PING_INTERVAL_US, SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.subscriber import (
+    PING_INTERVAL_US,
+    SUBSCRIPTION_COMMANDS,
+    is_outage,
+)
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
 
 _MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
+_is_celery_broadcast = re.compile(rb"\.pidbox$|celeryev(/|$)").search
 _OWN_PING = [b"PING"]
 _OWN_HELLO = [b"HELLO"]
 _NO_REPLY = RawReply(None, b"")
+
+
+class _Resubscription(list[bytes]):
+    """A command whose confirmations the client has had from an earlier node."""
 
 
 class PinnedLink(RoutedCore):
@@ -53,6 +65,7 @@ class PinnedLink(RoutedCore):
         self._has_caching = False  # a `PING` would use up the client's `CLIENT CACHING`
         self._number: int | None = None
         self._heard_at = 0
+        self._has_only_subscribed = True
 
     @property
     def is_subscribed(self) -> bool:
@@ -61,6 +74,8 @@ class PinnedLink(RoutedCore):
     def submit(self, request: LinkRequest, now: int) -> None:
         self._now, self._request = now, request
         self._unsent += request.commands
+        name = request.commands[0][0]
+        self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
 
     def close(self, now: int) -> None:
         self.has_ended = True
@@ -70,16 +85,22 @@ class PinnedLink(RoutedCore):
         self._now = self._heard_at = now
         if connection != self._number:
             self._connections.received(connection, reply.value, now)
-        elif self.has_ended or is_busy(reply.value):
-            self.has_ended = True
+        elif self.has_ended:
+            return
+        elif is_busy(reply.value) or (self._has_only_subscribed and is_outage(reply.value)):
+            self._connections.request_refused(connection, reply.value, now)
+            self._leave_node()
         elif (answer := self._answer_in(reply)) is None:
             self.progressed(connection, now)
         else:
             self._connections.received(connection, reply.value, now)
             self._connections.node_answered(now)
+            self._confirmed = 0
             if (command := self._sent.popleft()) is _OWN_HELLO:
                 found = ID_IN_HELLO.search(reply.data)
                 self.id, self.has_ended = int(found[0]) if found else 0, not found
+            elif isinstance(command, _Resubscription):
+                self.has_ended = is_error(reply.value)
             elif command is not _OWN_PING:
                 self._add_reply(command, answer)
 
@@ -88,7 +109,8 @@ class PinnedLink(RoutedCore):
         kind = reply.value[0] if isinstance(reply.value, list) and reply.value else None
         name = self._sent[0][0] if self._sent else b""
         if name in SUBSCRIPTION_COMMANDS and kind == name.lower():
-            self.unread.append(reply.data)
+            if not isinstance(self._sent[0], _Resubscription):
+                self.unread.append(reply.data)
             return _NO_REPLY if self._confirm(name.lower(), reply.value[1]) else None
         is_push = (
             not self._sent
@@ -110,7 +132,7 @@ class PinnedLink(RoutedCore):
         return self._confirmed == expected if expected else not names
 
     def _add_reply(self, command: Words, reply: RawReply) -> None:
-        request, self._confirmed = self._request, 0
+        request = self._request
         assert request is not None
         if not is_error(reply.value):
             self._note_effect(command)
@@ -154,7 +176,7 @@ class PinnedLink(RoutedCore):
 
     @property
     def _ping_at(self) -> int | None:
-        if self.has_ended or self._sent or self._has_caching:
+        if self._number is None or self._sent or self._has_caching:
             return None
         return self._heard_at + PING_INTERVAL_US if self.is_tracking or self.is_subscribed else None
 
@@ -163,4 +185,20 @@ class PinnedLink(RoutedCore):
         return self._number is None and not self.has_ended
 
     def _lost(self, _unanswered: Unanswered) -> None:
-        self.has_ended |= self._number not in {None, self._connections.current_number}
+        if self._number not in {None, self._connections.current_number}:
+            self._leave_node()
+
+    def _leave_node(self) -> None:
+        names = [name for each in self.names.values() for name in each]
+        is_half_done = self._confirmed and not isinstance(self._sent[0], _Resubscription)
+        is_celery = self._has_only_subscribed and names and all(map(_is_celery_broadcast, names))
+        if is_half_done or not is_celery:
+            self.has_ended = True
+            return
+        self._number, self._confirmed, self._unsent = None, 0, [_OWN_HELLO]
+        self._sent.clear()
+        for kind, each in self.names.items():
+            if each:
+                self._unsent.append(_Resubscription([kind.upper(), *sorted(each)]))
+        if self._request is not None:
+            self._unsent += self._request.commands

@@ -138,7 +138,7 @@ class SubscriberCore(RoutedCore):
         connections, value = self._connections, value_of(reply)
         if connection != self._number:
             connections.received(connection, value, now)
-        elif _is_outage(value):
+        elif is_outage(value):
             connections.request_refused(connection, value, now)
             self._prepare_next_link(value)
         else:
@@ -309,7 +309,7 @@ def _is_reply(item: object) -> bool:
     return not isinstance(item, MessageGap) and not _is_message(item)
 
 
-def _is_outage(reply: object) -> bool:
+def is_outage(reply: object) -> bool:
     """Whether an error is about the node, so that another node may accept the request."""
     return isinstance(reply, ErrorReply) and (
         is_busy(reply) or meaning_of(reply.code) is not Meaning.INVALID
