@@ -130,3 +130,15 @@ def test_cluster_that_gains_an_identity_stays_the_same():
     driver.call("GET n")
     site.own.crash(site.own[1])
     assert driver.call("MULTI", "INCR n", "EXEC")[-1] == [2]
+
+
+def test_link_that_was_idle_during_a_move_puts_back_a_pop_from_the_successor():
+    site = Site(SUCCESSOR)
+    idle, active = site.connection(), site.connection()
+    idle.call("PING")
+    crash_all(site.own)
+    active.call("RPUSH l a", "LPOP l")
+    (pop,) = active.caller.state.sender.pops
+    idle.core.put_back(pop, pop.replies, site.own.now)
+    idle.run_until(lambda: not idle.core.is_putting_back)
+    assert active.call("LRANGE l 0 -1") == [[b"a"]]

@@ -150,6 +150,8 @@ class CommandLink(RoutedCore):
         self._now = now
         if not request.has_pops:
             return
+        if request.generation is not None and request.generation > self._generation:
+            self._move_to_successor()  # the pop is another link's, and this one was idle
         for command, reply in reversed(list(zip(request.commands, replies, strict=False))):
             if (undo := undo_of(command, value_of(reply))) is not None:
                 self._add_put_back(undo, request)
