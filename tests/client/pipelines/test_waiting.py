@@ -4,7 +4,7 @@ import pytest
 from tests.client.pipelines.memory_driver import Driver, crash_all, started
 from tests.node.memory_cluster import SECOND
 
-from quorate import MessageGap, NotExecutedError, OutcomeUnknownError
+from quorate import ClerkSettings, MessageGap, NotExecutedError, OutcomeUnknownError
 from quorate.client.core.pipelines.subscriber import (
     MAX_KEPT_REPLIES,
     MAX_UNREAD_BYTES,
@@ -120,8 +120,8 @@ def test_pop_that_cannot_be_undone_says_so():
 
 
 class SubscriberDriver(Driver):
-    def new_core(self, rng):
-        return SubscriberCore(self.route, rng, self.timeout_us)
+    def new_core(self, rng, **route):
+        return SubscriberCore(self.route._replace(**route), rng, self.timeout_us)
 
     def submit(self, line):
         self.core.submit(SubscriberRequest.of(line.encode().split()), self.cluster.now)
@@ -171,6 +171,16 @@ def test_idle_subscriber_leaves_a_silent_node():
     began = cluster.now
     assert "does not answer" in subscriber.receive(1)[0].reason
     assert cluster.now - began < 7 * SECOND
+
+
+@pytest.mark.long
+def test_long_reply_timeout_does_not_hide_frozen_nodes_from_a_subscriber():
+    settings = ClerkSettings(reply_timeout_us=120 * SECOND, rested_timeout_us=120 * SECOND)
+    subscriber = subscribed(started(), timeout_s=3, settings=settings)
+    subscriber.frozen = {1, 2, 3}
+    subscriber.idle(7 * SECOND)
+    assert subscriber.core.has_unread
+    assert isinstance(subscriber.core.take(), NotExecutedError)
 
 
 def test_subscriber_stays_with_a_busy_node():

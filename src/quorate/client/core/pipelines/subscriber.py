@@ -24,6 +24,8 @@ from quorate.protocol.replies import ErrorReply
 
 PING_INTERVAL_US = 1_000_000
 """After this much silence, the node is asked whether it still serves."""
+MAX_REPLY_TIMEOUT_US = 5_000_000
+"""Programs set longer ones for slow commands, which a subscriber does not send."""
 REFUSAL_PAUSE_US = 1_000_000
 MAX_UNREAD_BYTES = 32 * 1024 * 1024
 """Beyond this, the unread messages and replies are replaced by a gap. A node has the same limit."""
@@ -86,7 +88,12 @@ class SubscriberCore(RoutedCore):
     """
 
     def __init__(self, route: Route, rng: random.Random, timeout_us: int | None) -> None:
-        super().__init__(route._replace(follows_leader=False), rng)  # each move is a gap
+        settings = msgspec.structs.replace(
+            route.settings,
+            reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
+        )
+        route = route._replace(settings=settings, follows_leader=False)  # each move is a gap
+        super().__init__(route, rng)
         self._timeout_us = timeout_us
         self._generation = route.pin.generation
         self._number: int | None = None  # of the connection that has the subscriptions
