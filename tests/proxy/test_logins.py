@@ -50,3 +50,10 @@ def test_failed_logins_are_delayed_but_clients_with_a_login_are_not(rig):
     assert rig.user.call("INCR u") == [2]
     assert rig.user.waited_s < 0.1
     assert "wrong" not in "".join(rig.host.warnings)
+
+
+def test_links_from_before_the_first_password_admit_no_client():
+    rig = Rig()
+    admin = rig.connect()
+    admin.call("SELECT 0; SET k 1; AUTH default a; ACL SETUSER default >a")
+    assert rig.connect().call("INCR k; GET k; MULTI; CLIENT LIST") == ["NOAUTH"] * 4
