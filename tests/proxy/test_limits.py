@@ -73,3 +73,13 @@ def test_batch_whose_replies_outgrow_the_limit_is_given_up():
     client.call(f"SETRANGE k {5 * MIB} x; RPUSH l a")
     assert client.call("LPOP l" + "; GET k; INCR n" * 6) == ["UNKNOWN"] * 13
     rig.until(lambda: client.call("LLEN l") == [1])
+
+
+def test_read_with_the_longest_timeout_holds_up_no_other_client():
+    rig = Rig()
+    reader = rig.connect()
+    reader.begin(f"XREAD BLOCK {2**63 - 1} STREAMS s $")
+    rig.run(0.1)
+    assert rig.connect().call("XADD s 1-1 f v") == [b"1-1"]
+    assert reader.replies(1) == [[[b"s", [[b"1-1", [b"f", b"v"]]]]]]
+    assert reader.call(f"XREAD BLOCK {2**63} STREAMS s 1-1") == ["ERR"]

@@ -22,6 +22,7 @@ from quorate.client.core.pipelines.requests import CANCELLED, NoRouteError, Repe
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pops import ATTEMPT, POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
+from quorate.protocol.integers import MAX_INTEGER
 
 _TIMEOUT_AT = {
     **dict.fromkeys([b"BLPOP", b"BRPOP", b"BZPOPMIN", b"BZPOPMAX", b"BLMOVE", b"BRPOPLPUSH"], -1),
@@ -29,7 +30,6 @@ _TIMEOUT_AT = {
 }
 _STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """The number of words of each option before `STREAMS`."""
-_MAX_TIMEOUT_S = 2**63 / 1000
 
 MAY_BLOCK = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
 
@@ -65,13 +65,14 @@ def blocking_command(words: Words) -> BlockingCommand | None:
     position = _TIMEOUT_AT.get(name) or _block_position(words)
     if position is None:
         return None
+    parse, per_second = (float, 1) if name in _TIMEOUT_AT else (int, 1000)
     try:
-        timeout_s = float(words[position]) if name in _TIMEOUT_AT else int(words[position]) / 1000
-    except (ValueError, OverflowError):
+        timeout = parse(words[position])
+    except ValueError:
         return None
-    if not 0 <= timeout_s < _MAX_TIMEOUT_S:
+    if not 0 <= timeout * (1000 // per_second) <= MAX_INTEGER:  # exact for milliseconds
         return None
-    return BlockingCommand(words, position, math.ceil(timeout_s * 1e6))
+    return BlockingCommand(words, position, math.ceil(timeout / per_second * 1e6))
 
 
 def _block_position(words: Words) -> int | None:
