@@ -15,7 +15,7 @@ COPY src src
 # The byte code does not depend on the times of files, which some builders round.
 RUN python3 -m venv /usr/local/lib/quorate \
     && /usr/local/lib/quorate/bin/pip install --no-cache-dir --no-compile \
-        --constraint constraints.txt '.[redis,s3]' \
+        --constraint constraints.txt '.[celery,redis,s3]' \
     && /usr/local/lib/quorate/bin/pip uninstall --yes pip setuptools \
     && python3 -m compileall -q --invalidation-mode unchecked-hash /usr/local/lib/quorate/lib
 
