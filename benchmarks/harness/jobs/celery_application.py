@@ -70,7 +70,7 @@ def _record_pops(**_: object) -> None:
 
 class _ErrorRecorder(logging.Handler):
     def emit(self, line: logging.LogRecord) -> None:
-        if line.exc_info or line.levelno >= logging.ERROR:  # a lost connection is a warning
+        if line.levelno >= logging.ERROR or "Connection to broker lost" in line.getMessage():
             record("error")
 
 
