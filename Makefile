@@ -114,7 +114,7 @@ fuzz: $(FUZZ_INSTALLED)  ## inputs that do harm, looked for by coverage, a minut
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## beside the systems that one would take in its place, in a quarter of an hour
 	$(RUN) benchmarks.comparison
 
-bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Celery, RQ and BullMQ, also under faults, on Quorate and on Redis with Sentinel
+bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS)  ## Sidekiq, BullMQ, Celery and RQ, also under faults, on Quorate and on Redis with Sentinel
 	$(RUN) benchmarks.job_rates
 	$(RUN) benchmarks.jobs
 
