@@ -58,8 +58,8 @@ def test_wait_for_a_late_job_is_no_pause(ledger_of):
     assert ledger.pauses_s(JOBS, [0]) == [2]
 
 
-def test_pause_counts_for_each_fault_that_it_touches(ledger_of):
+def test_pause_counts_for_a_fault_until_the_next_begins(ledger_of):
     failing = ["error -1 -"] * 3
     ledger = ledger_of("ran 1 a", *failing, "ran 2 a", "ran 3 a", "ran 4 a", "accepted 5 1")
-    assert ledger.pauses_s(JOBS, [0.5, 2.5, 4.5]) == [4, 4, 1]
+    assert ledger.pauses_s(JOBS, [0.5, 2.5, 4.5]) == [2.5, 4, 1]
     assert ledger.errors == 3

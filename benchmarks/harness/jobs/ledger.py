@@ -86,14 +86,17 @@ class Ledger:
     def pauses_s(self, jobs: range, faults_s: Sequence[float]) -> list[float]:
         """Returns the longest time without a run, for each fault until the next one begins.
 
-        A pause counts in full for each fault that it touches, while the producer is still sending.
+        A pause counts from its beginning, and only while the producer is still sending.
         """
         runs = self.times_s("ran", jobs)
         end_s = self.times_s("accepted", jobs)[-1]
         times = [*runs[: bisect.bisect(runs, end_s)], end_s]
         gaps = list(pairwise(times))
         return [
-            max((last - first for first, last in gaps if last > start and first < end), default=0.0)
+            max(
+                (min(last, end) - first for first, last in gaps if last > start and first < end),
+                default=0.0,
+            )
             for start, end in pairwise([*faults_s, end_s])
         ]
 
