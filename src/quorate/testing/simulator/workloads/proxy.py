@@ -89,7 +89,10 @@ class ProxyWorkload(Workload):
         yield lambda: "" if self.proxy.is_idle else "the proxy has not finished its work"
         room.stop()
         self.proxy.close()
+        closed_at = self.scheduler.now
         yield lambda: "" if room.is_idle else "maxmemory is being removed"
+        # Until the nodes notice, the check of their memory would count the proxy's connections.
+        yield lambda: "" if self.scheduler.now > closed_at else "the proxy's links are closing"
 
     def check(self, node: Node) -> None:
         for call in self.transactions:
