@@ -134,6 +134,8 @@ def test_name_is_looked_up_again(cluster, monkeypatch, make_clerk):
     port = int(cluster.addresses[0].partition(":")[2])
 
     def look_up(host, *arguments, **options):
+        if host != name:  # any thread of the process parses literal addresses this way
+            return LOOK_UP(host, *arguments, **options)
         looked_up.append(host)
         if len(looked_up) <= 3:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
