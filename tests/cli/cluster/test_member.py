@@ -167,9 +167,12 @@ def test_waiting_for_restarted_nodes(cluster):
     new = start_new_node(cluster, 3)
     assert cluster.member("add", new.client) == "node 3 is a voter"
 
+    logged = {}
+
     def succeeds_after_restart(of, *command):
         for machine in of:
             machine.kill()
+            logged[machine.node] = len(machine.log)
             machine.start()
         # As a process, which takes about as long to start as the nodes do.
         return running.quorate("member", *command, f"--servers={one.client}").returncode == 0
@@ -178,6 +181,8 @@ def test_waiting_for_restarted_nodes(cluster):
     eventually(lambda: succeeds_after_restart([new], "transfer", 3), "node 3 leads")
     eventually(lambda: succeeds_after_restart([new, two], "remove", 3), "node 3 is removed")
     assert cluster.members([one, two]) == {1: True, 2: True}
+    # The removal does not need node 3, which may not handle signals yet.
+    eventually(lambda: "serves clients" in new.log[logged[3] :], "node 3 has started")
     new.stop()
 
 
