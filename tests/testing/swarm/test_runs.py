@@ -198,17 +198,17 @@ def test_objects_of_a_node_are_counted():
     world = World(OPTIONS)
     world.run()
     node = world.nodes[NodeId(1)]
-    check_memory(NodeId(1), node, keys=20)
+    check_memory(NodeId(1), node, keys=20, clients=3)
     # Seed 1901707 failed for the ids of 477 lost proposals, which are remembered up to a limit.
     vars(node)["history"] = deque(range(10_000), maxlen=10_000)
-    check_memory(NodeId(1), node, keys=20)
+    check_memory(NodeId(1), node, keys=20, clients=3)
     vars(node)["leaked"] = deque(range(1_000, 11_000))
     with pytest.raises(InvariantError, match=r"holds 1[01]\d{3} "):
-        check_memory(NodeId(1), node, keys=20)
+        check_memory(NodeId(1), node, keys=20, clients=3)
     # Only tables of commands are left out, not every dict that refers to commands.
     vars(node)["leaked"] = dict.fromkeys(range(1_000, 11_000), COMMANDS[b"GET"])
     with pytest.raises(InvariantError, match=r"holds 1[01]\d{3} "):
-        check_memory(NodeId(1), node, keys=20)
+        check_memory(NodeId(1), node, keys=20, clients=3)
 
 
 @pytest.mark.long

@@ -356,7 +356,7 @@ class World(RunLoop):
         workloads = self._features + self._histories
         keys = len(TRANSACTED_KEYS) + sum(workload.memory_in_keys for workload in workloads)
         for server, node in zip(members, nodes, strict=True):
-            check_memory(server.id, node, keys=keys)
+            check_memory(server.id, node, keys=keys, clients=server.clients)
         for workload in self._histories:
             workload.check(nodes[0])
 

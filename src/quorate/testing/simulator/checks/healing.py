@@ -7,8 +7,10 @@
 """
 
 import gc
+import random
 from collections import deque
 from collections.abc import Iterable
+from functools import cache
 from itertools import starmap
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 
@@ -18,8 +20,11 @@ from quorate.node.findings.cluster import CLUSTER
 from quorate.node.findings.disk import DISK
 from quorate.node.node import Node
 from quorate.protocol.status import NodeStatus
-from quorate.raft.configuration import NodeId
+from quorate.raft.configuration import Configuration, NodeId
+from quorate.raft.ready import DurableState
+from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.settings import NEVER
+from quorate.storage.identity import Identity
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.violations import InvariantError
 
@@ -100,8 +105,10 @@ _SHARED = (type, ModuleType, FunctionType, BuiltinFunctionType, MethodType, Code
 """Types of objects that are not followed: code and the definitions of commands do not grow, and a
 method would lead to the simulator."""
 
-_OBJECTS = 1213
-"""A node without entries and sessions holds about 960, and a leader up to 150 more."""
+_OBJECTS_AFTER_USE = 240
+"""Beyond those of a new node: mostly numbers, such as counters that are no longer the one 0."""
+_OBJECTS_PER_CLIENT = 22
+_OBJECTS_PER_PEER = 11
 _OBJECTS_PER_ENTRY = 2
 _OBJECTS_PER_SESSION = 16
 """With its stored replies; an idle Clerk has one or two."""
@@ -110,14 +117,17 @@ _OBJECTS_PER_MEMBER = 4
 _OBJECTS_PER_KEY = 3
 
 
-def check_memory(node_id: NodeId, node: Node, *, keys: int) -> None:
-    """Raises `InvariantError` if an idle node with at most `keys` keys holds too many objects."""
+def check_memory(node_id: NodeId, node: Node, *, keys: int, clients: int) -> None:
+    """Raises `InvariantError` if an idle node holds too much for this many keys and clients."""
     raft, sessions = node.raft, node.state.sessions
     entries = [raft.entry_at(at) for at in range(raft.log_start.index + 1, raft.last_index + 1)]
     changes = [entry.configuration for entry in entries if entry.configuration is not None]
     named = sum(len(change.members) + len(change.removed) for change in changes)
     allowed = (
-        _OBJECTS
+        _objects_of_new_node()
+        + _OBJECTS_AFTER_USE
+        + _OBJECTS_PER_CLIENT * clients
+        + _OBJECTS_PER_PEER * (len(node.status().members) - 1)
         + _OBJECTS_PER_ENTRY * len(entries)
         + _OBJECTS_PER_MEMBER * named
         + _OBJECTS_PER_SESSION * sessions
@@ -129,6 +139,13 @@ def check_memory(node_id: NodeId, node: Node, *, keys: int) -> None:
             f"node {node_id} is idle, has {len(entries)} entries in its log and {sessions} "
             f"sessions, and holds {objects} objects, not {allowed} at most"
         )
+
+
+@cache
+def _objects_of_new_node() -> int:
+    identity = Identity(cluster_id="", node=NodeId(1), data_id="", members=())
+    blank = DurableState(0, None, SnapshotMetadata(0, 0, 0, Configuration(())))
+    return _count_objects(Node(identity, durable=blank, rng=random.Random(0), now=0))
 
 
 def _count_objects(node: Node) -> int:

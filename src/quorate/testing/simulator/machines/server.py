@@ -144,6 +144,11 @@ class SimulatedServer:
         return self.node is not None and self._process.is_behind
 
     @property
+    def clients(self) -> int:
+        """How many are connected, whatever the node believes."""
+        return len(self._connections)
+
+    @property
     def has_applied_all(self) -> bool:
         """Whether it runs and has applied its whole log."""
         return self.node is not None and self.node.state.last_applied == self.node.raft.last_index
